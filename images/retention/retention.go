@@ -44,7 +44,8 @@ type Decision struct {
 func keep(reason string) Decision { return Decision{Keep: true, Reason: reason} }
 
 // Decide applies a policy to a repository, and returns a decision for each of repo.Tags, in the same order. A tag is
-// deleted if a rule selects it, unless any rule keeps it, or it is immutable, in use or an attachment.
+// deleted if a rule selects it, unless any rule keeps it, or it is immutable, in use or an attachment. A tag
+// that begins with sha256- must be selected by a pattern that does so too.
 func Decide(repo Repository, policy fsm.Policy) []Decision {
 	rules := prepareRules(repo, policy)
 	decisions := make([]Decision, len(repo.Tags))
@@ -57,8 +58,10 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 		switch {
 		case !policy.HasRetention():
 			decisions[i] = keep("no policy deletes tags here")
-		case strings.HasPrefix(string(tag.Tag), "sha256-"):
+		case isAttachment(tag.Tag):
 			decisions[i] = keep("deleted only with the image that it is attached to")
+		case isShieldedFromAll(tag.Tag, rules):
+			decisions[i] = keep("deleted only by a rule for tags that begin with " + digestPrefix)
 		case policy.IsImmutable(tag.Tag):
 			// Otherwise, anyone could free such a tag for reuse by pushing enough newer images.
 			decisions[i] = keep("immutable")
@@ -131,6 +134,13 @@ func applyRules(repo Repository, rules []splitRule, tag Tag) Decision {
 		rule := split.images
 		isSelected := rule.Tags.Match(string(tag.Tag))
 		if !isSelected && !rule.selectedImages[tag.Digest] {
+			continue
+		}
+
+		if isShielded(tag.Tag, rule.RetentionRule) {
+			if keeps, why := rule.keepsUncounted(tag); keeps && isSelected {
+				toKeep = append(toKeep, why+rule.scope)
+			}
 			continue
 		}
 

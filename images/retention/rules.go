@@ -100,10 +100,8 @@ func (e *ruleEvaluator) decideWithAliases(info Tag) (keep bool, reason string) {
 
 // decide applies the rule to a tag that it selects. It must be called for each such tag, newest first.
 func (e *ruleEvaluator) decide(info Tag) (keep bool, reason string) {
-	for _, selector := range e.KeepTags {
-		if selector.Match(string(info.Tag)) {
-			return true, "matches " + selector.String()
-		}
+	if keep, reason := e.keepsByName(info); keep {
+		return true, reason
 	}
 
 	if !e.tie.IsZero() && info.Pushed().Equal(e.tie) && !e.newest[info.Digest] {
@@ -128,13 +126,39 @@ func (e *ruleEvaluator) decide(info Tag) (keep bool, reason string) {
 		return true, e.versionReason(version)
 	}
 
-	unusedFor := english.Plural(int(info.Unused/24), "day", "")
-	if info.Unused < e.KeepUsed {
-		return true, "used " + unusedFor + " ago"
+	if keep, reason := e.keepsByUse(info); keep {
+		return true, reason
 	}
 
-	return false, deletionReason(e.RetentionRule, e.noun, unusedFor)
+	return false, deletionReason(e.RetentionRule, e.noun, unusedFor(info))
 }
+
+// keepsUncounted applies only KeepTags and KeepUsed, for which a tag takes no other tag's place.
+func (e *ruleEvaluator) keepsUncounted(info Tag) (keep bool, reason string) {
+	if keep, reason := e.keepsByName(info); keep {
+		return true, reason
+	}
+	return e.keepsByUse(info)
+}
+
+func (e *ruleEvaluator) keepsByName(info Tag) (keep bool, reason string) {
+	for _, selector := range e.KeepTags {
+		if selector.Match(string(info.Tag)) {
+			return true, "matches " + selector.String()
+		}
+	}
+	return false, ""
+}
+
+func (e *ruleEvaluator) keepsByUse(info Tag) (keep bool, reason string) {
+	if info.Unused < e.KeepUsed {
+		return true, "used " + unusedFor(info) + " ago"
+	}
+	return false, ""
+}
+
+// unusedFor returns a phrase such as "3 days".
+func unusedFor(info Tag) string { return english.Plural(int(info.Unused/24), "day", "") }
 
 // deletionReason explains to users why a retention rule doesn't keep a tag.
 func deletionReason(rule fsm.RetentionRule, noun, unusedFor string) string {

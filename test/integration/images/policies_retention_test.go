@@ -3,6 +3,7 @@ package images_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -130,5 +131,49 @@ func TestRetentionDeletesNoImageForABuildCache(t *testing.T) {
 		tags, _, err := r.Nodes[0].State.Tags("app", "", 10)
 		r.Must(tags, err)
 		r.expectEqual(tags, []oci.Tag{"cache-1", "cache-2", "main", "previous"})
+	})
+}
+
+func TestRetentionDeletesImgpkgTagsOnlyOnRequest(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		state := r.Nodes[0].State
+
+		// imgpkg gives each image a second tag.
+		var pins []oci.Tag
+		for _, version := range []string{"1", "2"} {
+			r.advanceClock(time.Second)
+			pushed := r.push(version)
+
+			manifest, err := state.Manifest("app", pushed)
+			r.Must(manifest, err)
+
+			pin := oci.Tag("sha256-" + pushed.Encoded() + ".imgpkg")
+			pins = append(pins, pin)
+			r.Propose(fsm.PutManifest{
+				Repo: "app", Digest: pushed, MediaType: manifest.MediaType, Body: manifest.Body, Tags: []oci.Tag{pin},
+			})
+		}
+
+		expectKept := func(want ...oci.Tag) {
+			t.Helper()
+			r.Must(r.all.ApplyRetention(ctx, images.Step{}))
+
+			tags, _, err := state.Tags("app", "", 10)
+			r.Must(tags, err)
+			r.expectEqual(tags, slices.Sorted(slices.Values(want)))
+		}
+
+		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1}})
+		expectKept("2", pins[0], pins[1])
+
+		r.Propose(fsm.EditPolicy{
+			Put:       fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**"}},
+			Retention: []fsm.RetentionEdit{{Rule: fsm.RetentionRule{Tags: pattern.NewTagList("sha256-*"), KeepLast: 1}}},
+		})
+		expectKept("2", pins[1])
+
+		trashed, _, err := state.TrashedTags("app", "sha256-*", "", 10)
+		r.Must(trashed, err)
+		r.expectEqual(len(trashed), 1)
 	})
 }
