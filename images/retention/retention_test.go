@@ -87,6 +87,8 @@ func TestRetentionKeepsTheVersionsThatThePolicySelects(t *testing.T) {
 		{fsm.Policy{KeepVersions: 5}, "0.0.1-rc1 main", "0.0.1-rc1", ""},
 		{fsm.Policy{KeepLast: 1}, "1.2.3=1.2 1.2.2", "1.2.3 1.2", ""},
 		{fsm.Policy{KeepLast: 1}, "1234567 1.2", "1234567", ""},
+		{fsm.Policy{KeepLast: 1}, "1.2-alpine 1.2", "1.2-alpine", ""},
+		{fsm.Policy{KeepLast: 3}, "v1.0 1.0.0 1.0 2.0", "v1.0 1.0.0 1.0", "2.0 1.0"},
 	} {
 		repo := repositoryWith(test.images)
 		kept := keptTags(repo, test.policy)

@@ -37,10 +37,13 @@ func sortByVersion(tags []Tag) []versionedTag {
 		}
 	}
 
-	slices.SortFunc(versions, func(a, b versionedTag) int {
-		return cmp.Or(b.version.Compare(a.version), cmp.Compare(a.Tag, b.Tag))
-	})
+	slices.SortFunc(versions, highestFirst)
 	return versions
+}
+
+// highestFirst orders tags by descending version, and then by name.
+func highestFirst(a, b versionedTag) int {
+	return cmp.Or(b.version.Compare(a.version), cmp.Compare(a.Tag, b.Tag))
 }
 
 // findHighest works out which versions KeepVersions keeps. A tag with an unknown suffix may be a release, such as
@@ -147,18 +150,16 @@ func FindInversion(repo Repository, decisions []Decision) (deleted, kept oci.Tag
 
 // closestBelow returns the highest of the candidates that is an image with a lower version than limit, or "".
 func closestBelow(repo Repository, limit versionedTag, candidates map[digest.Digest]versionedTag) oci.Tag {
-	var closest versionedTag
+	var below []versionedTag
 	for _, tag := range candidates {
 		isComparable := tag.version.IsBare == limit.version.IsBare
-		if !isComparable || !limit.isAbove(tag) || !repo.isImage(tag.Digest) {
-			continue
-		}
-
-		// Ties are broken by name, so that the result doesn't depend on the map's iteration order.
-		if tag.isAbove(closest) || (!closest.isAbove(tag) && tag.Tag < closest.Tag) {
-			closest = tag
+		if isComparable && limit.isAbove(tag) && repo.isImage(tag.Digest) {
+			below = append(below, tag)
 		}
 	}
 
-	return closest.Tag
+	if len(below) == 0 {
+		return ""
+	}
+	return slices.MinFunc(below, highestFirst).Tag
 }
