@@ -43,6 +43,22 @@ func TestRequestsFailOnlyIfTheFailuresLast(t *testing.T) {
 		{name: "a failover", results: strings.Repeat("x", 2000), pause: busy, silence: time.Minute},
 		{name: "one success", results: "xxxxxx.", pause: time.Minute, wantFailure: true},
 		{name: "most succeed again", results: "xxxxxx...", pause: time.Minute},
+		{name: "failures for 30 seconds", results: "xxx", pause: 15 * time.Second, wantFailure: true},
+		{name: "failures for 28 seconds", results: "xxx", pause: 14 * time.Second},
+		{name: "a third fails", results: "x..x..x..", pause: 10 * time.Second, wantFailure: true},
+		{name: "less than a third fails", results: "x..x..x...", pause: 9 * time.Second},
+		{name: "a failure 90 seconds ago is recent", results: "xxxxx....", pause: 18 * time.Second, wantFailure: true},
+		{name: "an older failure isn't", results: "xxxxx....", pause: 19 * time.Second},
+		{name: "only the last four count on a quiet node", results: "xxxx...", pause: 2 * time.Minute},
+		{name: "all of the last four count", results: "xxxx..x.", pause: 2 * time.Minute},
+		{
+			name: "only the last hundred count on a busy node", pause: busy,
+			results: strings.Repeat("x", 4000) + strings.Repeat(".", 67),
+		},
+		{
+			name: "all of the last hundred count", pause: busy, wantFailure: true,
+			results: strings.Repeat("x", 4000) + strings.Repeat(".", 66),
+		},
 		{name: "14 quiet minutes", results: "xxx", pause: time.Minute, silence: 14 * time.Minute, wantFailure: true},
 		{name: "15 quiet minutes", results: "xxx", pause: time.Minute, silence: 15 * time.Minute},
 	} {
@@ -73,6 +89,39 @@ func TestFailureHasTheStartOfItsStreakAndTheLastError(t *testing.T) {
 			t.Errorf("failures = %v, want one since %v with the last error", got, began)
 		}
 	})
+}
+
+// A busy node finds a run of successes by luck, so a streak gets a chance to end only every 15 seconds.
+func TestSuccessesEndAStreakOnlyAtAReview(t *testing.T) {
+	for wait, wantEnded := range map[time.Duration]bool{14 * time.Second: false, 15 * time.Second: true} {
+		synctest.Test(t, func(t *testing.T) {
+			var tracker Tracker
+			began := time.Now()
+			play(&tracker, "x.........", 0)
+
+			time.Sleep(wait)
+			play(&tracker, "xxxxxxxxxx", 0)
+			play(&tracker, "x", time.Minute)
+
+			if got := tracker.Failures(); len(got) != 1 || got[0].Since.After(began) != wantEnded {
+				t.Errorf("failures that resume after %v = %v, want one that is a new streak: %t", wait, got, wantEnded)
+			}
+		})
+	}
+}
+
+func TestFailuresFromBeforeTheStartCountForAQuietPeriod(t *testing.T) {
+	for oldest, want := range map[time.Duration]int{14 * time.Minute: 1, 15 * time.Minute: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			var tracker Tracker
+			now := time.Now()
+			tracker.Recall(LayerPulls, []time.Time{now.Add(-oldest), now.Add(-time.Minute), now}, errBroken)
+
+			if got := tracker.Failures(); len(got) != want {
+				t.Errorf("failures if the oldest of three was %v ago = %v, want %d", oldest, got, want)
+			}
+		})
+	}
 }
 
 func TestRetriesDoNotMakeAFailureWidespread(t *testing.T) {
@@ -106,6 +155,25 @@ func TestSmallBlobsDoNotHideFailingLargeOnes(t *testing.T) {
 			t.Errorf("failures = %v, want one with three subjects", got)
 		}
 	})
+}
+
+func TestAtMostAThirdOfTheBytesMayFail(t *testing.T) {
+	for succeeded, want := range map[int64]int{600: 0, 599: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			var tracker Tracker
+			for range 3 {
+				time.Sleep(15 * time.Second)
+				tracker.Request(LayerPulls, Subject{Size: 100}, errBroken)
+			}
+
+			tracker.Request(LayerPulls, Subject{Size: succeeded}, nil)
+			play(&tracker, "..........", 0)
+
+			if got := tracker.Failures(); len(got) != want {
+				t.Errorf("failures after 300 bytes have failed and %d succeeded = %v, want %d", succeeded, got, want)
+			}
+		})
+	}
 }
 
 func TestJobFailsFromItsSecondFailureUntilItSucceeds(t *testing.T) {
