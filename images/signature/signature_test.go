@@ -6,6 +6,7 @@ import (
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/pem"
 	"os"
 	"slices"
@@ -59,6 +60,40 @@ func TestRealCosignSignaturesAreVerified(t *testing.T) {
 
 	if found := Read(image, file(t, "attestation.json"), nil); len(found) > 0 {
 		t.Error("Read found a signature in an attestation, want none")
+	}
+}
+
+func TestSignaturesAreReadUpToTheSizeLimits(t *testing.T) {
+	image, payload := digest.Digest(file(t, "image")), file(t, "simple.json")
+
+	for _, test := range []struct {
+		name                         string
+		layerSize, valueSize, wanted int
+	}{
+		{"the largest layer", MaxSize, 70, 1},
+		{"a larger layer", MaxSize + 1, 70, 0},
+		{"the longest signature that P-256 makes", len(payload), 72, 1},
+		{"a longer signature", len(payload), 73, 0},
+		{"an empty signature", len(payload), 0, 0},
+	} {
+		layer := slices.Concat(payload, bytes.Repeat([]byte(" "), test.layerSize-len(payload)))
+		value := base64.StdEncoding.EncodeToString(make([]byte, test.valueSize))
+
+		if found := Read(image, layer, map[string]string{valueAnnotation: value}); len(found) != test.wanted {
+			t.Errorf("%s: Read finds %d signatures, want %d", test.name, len(found), test.wanted)
+		}
+	}
+}
+
+func TestOnlyBundlesThatNameAnotherPredicateAreSkipped(t *testing.T) {
+	for predicate, want := range map[string]bool{
+		"":                                    false,
+		"https://sigstore.dev/cosign/sign/v1": false,
+		"https://spdx.dev/Document":           true,
+	} {
+		if got := IsAttestation(map[string]string{predicateAnnotation: predicate}); got != want {
+			t.Errorf("IsAttestation with the predicate %q = %t, want %t", predicate, got, want)
+		}
 	}
 }
 
