@@ -99,7 +99,8 @@ func collection(s *cli.Session, args []string) (cli.Effect, error) {
 	return cli.Effect{
 		Details: append(losses, removal.Details...),
 		Summary: removal.Summary + "\n" +
-			"untagged images would be removed unless an import has pinned them, even if clients pull them by digest\n" +
+			"untagged images would be removed even if clients pull them by digest,\n" +
+			"unless they are pinned, in use, or needed by a release\n" +
 			"pushes in progress may have to upload layers again",
 		Question: cli.AskToContinue,
 		Changes:  append(changes, removal.Changes...),
