@@ -42,16 +42,16 @@ const (
 // can run that manifest. The result is FormatJSON if a runtime could take the configuration for that of an image, as
 // with the attachments of cosign 2 and BuildKit. It is FormatUnknown otherwise.
 //
-// ok is false if no layers can rule out an image: the configuration doesn't parse or starts a process, or the manifest
-// leads to content other than its own blobs. A runtime doesn't fetch a layer if it already has the one that the
-// configuration names.
+// ok is false if no layers can rule out an image: the configuration doesn't parse, is ambiguous or starts a process, or
+// the manifest leads to content other than its own blobs. A runtime doesn't fetch a layer if it already has the one
+// that the configuration names.
 func (m Manifest) LayerFormat(mediaType string, config []byte) (needed Format, ok bool) {
 	if !IsImageManifest(mediaType) || leadsElsewhere(m.Config) || slices.ContainsFunc(m.Layers, leadsElsewhere) {
 		return FormatUnknown, false
 	}
 
 	var fields runtimeFields
-	if len(config) > 0 && jsonlimit.Unmarshal(config, &fields, maxDecodedConfig) != nil {
+	if len(config) > 0 && (jsonlimit.Unmarshal(config, &fields, maxDecodedConfig) != nil || isAmbiguous(config)) {
 		return FormatUnknown, false
 	}
 	if fields.startsProcess() || fields.borrowsLayers(m.Layers) {
@@ -63,6 +63,43 @@ func (m Manifest) LayerFormat(mediaType string, config []byte) (needed Format, o
 		return FormatJSON, true
 	}
 	return FormatUnknown, true
+}
+
+// isAmbiguous reports whether an object in a valid JSON text has a key twice, ignoring case as Go's decoder does. Each
+// decoder merges such keys in its own way, so a runtime might see a field that Pier doesn't.
+func isAmbiguous(text []byte) bool {
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	return repeatsKey(decoder)
+}
+
+// repeatsKey reads one value for isAmbiguous.
+func repeatsKey(decoder *json.Decoder) bool {
+	start, err := decoder.Token()
+	if _, isContainer := start.(json.Delim); err != nil || !isContainer {
+		return err != nil
+	}
+
+	seen := make(map[string]bool)
+	for decoder.More() {
+		if start == json.Delim('{') {
+			token, err := decoder.Token()
+			key, _ := token.(string)
+
+			folded := strings.ToLower(strings.ToUpper(key))
+			if err != nil || seen[folded] {
+				return true
+			}
+			seen[folded] = true
+		}
+
+		if repeatsKey(decoder) {
+			return true
+		}
+	}
+
+	_, err = decoder.Token()
+	return err != nil
 }
 
 // runtimeFields are the parts of a configuration that make it an image.
@@ -199,7 +236,9 @@ func isTarHeader(data []byte) bool {
 		return false
 	}
 
-	claimed, err := strconv.ParseInt(string(words[0]), 8, 64)
+	// Python's tarfile also accepts the number as a literal of that language.
+	digits := strings.ReplaceAll(strings.ReplaceAll(strings.ToLower(string(words[0])), "0o", ""), "_", "")
+	claimed, err := strconv.ParseInt(digits, 8, 64)
 	if err != nil {
 		return false
 	}

@@ -30,6 +30,8 @@ func TestOnlyTextAndSignaturesAreDocuments(t *testing.T) {
 		t.Fatalf("the printable archive is no tar archive: %v", err)
 	}
 
+	forPython := printable[:148] + "0o" + printable[148:154] + printable[156:]
+
 	cose := func(payload, signature string) string { return string(image.COSE([]byte(payload), []byte(signature))) }
 	signature := cose(`{"targetArtifact":{}}`, "\x00\x01")
 	toNextBlock := strings.Repeat("x", 512-len(cose("{}", "")))
@@ -50,6 +52,7 @@ func TestOnlyTextAndSignaturesAreDocuments(t *testing.T) {
 		"gzip":                            {compressed.String(), inspect.FormatUnknown},
 		"zstd without control characters": {"\x28\xb5\x2f\xfd  ", inspect.FormatUnknown},
 		"a tar archive of text":           {printable, inspect.FormatUnknown},
+		"a tar archive for Python":        {forPython, inspect.FormatUnknown},
 		"a tar archive after a block":     {strings.Repeat("x", 512) + printable, inspect.FormatUnknown},
 		"an archive that begins as COSE":  {"\xd2\x84" + compressed.String(), inspect.FormatUnknown},
 		"an archive after a signature":    {signature + compressed.String(), inspect.FormatUnknown},
@@ -109,6 +112,19 @@ func TestConfigurationDecidesWhatTheLayersMustBe(t *testing.T) {
 		}
 		if got != test.want {
 			t.Errorf("with %s, %s rule out an image, want %s", name, got, test.want)
+		}
+	}
+}
+
+func TestConfigurationWithARepeatedKeyProvesNothing(t *testing.T) {
+	for config, want := range map[string]bool{
+		`{"rootfs":{"diff_ids":["other"]},"rootfs":null}`:      false,
+		`{"rootf\u017f":{"diff_ids":["other"]},"RootFS":null}`: false,
+		`{"config":{"Cmd":["sh"],"cmd":[]}}`:                   false,
+		`{"a":[{"a":1e999},{"a":"a"}],"b":"a"}`:                true,
+	} {
+		if _, got := decode(t, "{}").LayerFormat(oci.TypeOCIManifest, []byte(config)); got != want {
+			t.Errorf("the configuration %s can rule out an image = %t, want %t", config, got, want)
 		}
 	}
 }

@@ -192,7 +192,8 @@ func (g *graph) pushAttachment() v1.Descriptor {
 	}
 	if g.corrupts("the configuration of an image") {
 		config = oneOf(g, configNaming(digest.FromBytes(layer), "sh"), configNaming(digest.FromString("base"), ""))
-		config = append(config, oneOf(g, "", "", " and more")...)
+		ending := oneOf(g, "}", "}", "} and more", `,"rootfs":null,"config":null}`, `,"RootFS":null,"CONFIG":{}}`)
+		config = append(bytes.TrimSuffix(config, []byte("}")), ending...)
 	}
 	if g.corrupts("a Docker manifest") {
 		manifest.MediaType = dockerManifestType
