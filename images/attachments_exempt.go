@@ -154,6 +154,7 @@ func (c *check) isNoImage(
 		if format, err := c.formatOf(ctx, layer.Digest); format < needed {
 			return false, err
 		}
+		c.inspection.Refund()
 	}
 	return true, nil
 }

@@ -328,6 +328,21 @@ func TestAttachmentsCannotBorrowLayersOrStartCommands(t *testing.T) {
 	})
 }
 
+func TestAttachmentOfManyFilesIsServedAtOnce(t *testing.T) {
+	tier.Full(t)
+
+	withSigner(t, 1, func(f signing) {
+		logs := cosign.New(v1.MediaTypeEmptyJSON, []byte("{}"), "text/plain", []byte("log"))
+		for i := range 600 {
+			layer := image.NewBlob("text/plain", fmt.Append(nil, "log ", i))
+			logs.Manifest.Layers = append(logs.Manifest.Layers, layer.Descriptor)
+			logs.Blobs[layer.Digest] = layer.Body
+		}
+
+		f.pull(f.push(logs.AttachedTo(digest.FromString("an image"))), 200)
+	})
+}
+
 func TestBinaryAttachmentNeedsItsOwnSignature(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
 		signed := f.push(apitest.Runnable("1"))
