@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -16,9 +17,12 @@ import (
 // While a platform is tagged, pinned, in use or recently pulled, or the loss of its tag can be undone, garbage
 // collection keeps the builds from which it borrows. It also keeps those for which it can't rule that out.
 
-// keeperTimeout limits all searches of one task, so that no repository can hold up the cleanup of the others. The
-// builds that haven't been examined by then are kept.
-const keeperTimeout = 30 * time.Second
+// These timeouts limit the searches of one task, so that no team can hold up the cleanup of the others. The builds that
+// haven't been examined by then are kept.
+const (
+	keeperTimeout        = 5 * time.Minute
+	keeperTimeoutPerTeam = 30 * time.Second
+)
 
 var (
 	errKeeperTimeout = errors.New("there was no time left to examine it")
@@ -30,7 +34,9 @@ var (
 type buildKeeper struct {
 	builds    *Builds
 	platforms map[Reference]searchResult
-	timeLeft  time.Duration
+	// spent is how long the searches have taken, and spentByTeam divides that time by top-level namespace.
+	spent       time.Duration
+	spentByTeam map[string]time.Duration
 }
 
 // searchResult holds the results of Builds.borrowedBy.
@@ -40,7 +46,11 @@ type searchResult struct {
 }
 
 func (b *Builds) newKeeper() *buildKeeper {
-	return &buildKeeper{builds: b, platforms: make(map[Reference]searchResult), timeLeft: keeperTimeout}
+	return &buildKeeper{
+		builds:      b,
+		platforms:   make(map[Reference]searchResult),
+		spentByTeam: make(map[string]time.Duration),
+	}
 }
 
 // need says why a build has to stay. In the zero value, it doesn't have to.
@@ -71,20 +81,13 @@ func (k *buildKeeper) needOf(ctx context.Context, build fsm.Leased, isKept func(
 		return index == build.Digest || slices.ContainsFunc(build.Parts, isIndex)
 	}
 
-	var possible need
-	if build.IsTruncated {
-		possible = need{unknown: errTooManyParts}
-	}
-
 	for _, part := range build.Parts {
 		if !isKept(part) {
 			continue
 		}
 
 		found := k.search(ctx, Reference{Repo: build.Repo, Digest: part.Digest})
-		if found.err != nil {
-			possible = need{platform: part.Digest, unknown: found.err}
-		}
+		result := need{platform: part.Digest, unknown: found.err}
 
 		for _, borrowed := range found.borrowed {
 			if !isInBuild(borrowed.build) {
@@ -93,29 +96,42 @@ func (k *buildKeeper) needOf(ctx context.Context, build fsm.Leased, isKept func(
 			if borrowed.unknown == nil {
 				return need{platform: part.Digest}
 			}
-			possible = need{platform: part.Digest, unknown: borrowed.unknown}
+			result.unknown = borrowed.unknown
+		}
+
+		if result.unknown != nil {
+			return result
 		}
 	}
-	return possible
+
+	if build.IsTruncated {
+		return need{unknown: errTooManyParts}
+	}
+	return need{}
 }
 
 func (k *buildKeeper) search(ctx context.Context, platform Reference) searchResult {
 	if found, ok := k.platforms[platform]; ok {
 		return found
 	}
-	if k.timeLeft <= 0 {
+
+	team, _, _ := strings.Cut(string(platform.Repo), "/")
+	timeLeft := min(keeperTimeout-k.spent, keeperTimeoutPerTeam-k.spentByTeam[team])
+	if timeLeft <= 0 {
 		return searchResult{err: errKeeperTimeout}
 	}
 
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, k.timeLeft)
+	ctx, cancel := context.WithTimeout(ctx, timeLeft)
 	defer cancel()
 
 	var found searchResult
 	found.borrowed, found.err = k.builds.borrowedBy(ctx, propose.Internal("the cleanup"), platform)
-
-	k.timeLeft -= time.Since(began)
 	k.platforms[platform] = found
+
+	elapsed := time.Since(began)
+	k.spent += elapsed
+	k.spentByTeam[team] += elapsed
 	return found
 }
 
@@ -173,8 +189,8 @@ func (c *collector) renewNeededBuilds(ctx context.Context, hour uint32) error {
 		uses = append(uses, fsm.Use{Repo: build.Repo, Digest: build.Digest})
 
 		// One cause can keep thousands of builds.
-		if found.unknown != nil && !isLogged[found.unknown.Error()] && ctx.Err() == nil {
-			isLogged[found.unknown.Error()] = true
+		if cause := fmt.Sprint(build.Repo, found.unknown); found.unknown != nil && !isLogged[cause] && ctx.Err() == nil {
+			isLogged[cause] = true
 			c.logger.Warn("keeping an untagged index, because a platform may borrow from it",
 				"image", Reference{Repo: build.Repo, Digest: build.Digest}.String(), "err", found.unknown)
 		}
