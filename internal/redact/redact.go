@@ -22,6 +22,8 @@ var token = regexp.MustCompile(`(?i)` + strings.Join([]string{
 var (
 	// keyHeader matches the end of a private key's first line. A list may have been split at its spaces.
 	keyHeader = regexp.MustCompile(`(?i)PRIVATE[ ,]KEY-----`)
+	// keyWords matches a key whose line breaks have become spaces or commas, up to the end of the quotation or the line.
+	keyWords = regexp.MustCompile(`(?i)(-----BEGIN[A-Z ,]+PRIVATE[ ,]KEY-----[ ,])[^"\n]*`)
 	// keyLines matches base64 in the text after keyHeader. A line shorter than PEM's 64 characters counts only if a line
 	// break, which may be escaped, connects it to the header or to a full line.
 	keyLines = regexp.MustCompile(`(?i)([A-Z0-9+/]{64,}|^)((\\r|\\n|\r|\n)+[A-Z0-9+/]+)*`)
@@ -36,11 +38,12 @@ var (
 
 // Secrets returns text with each recognizable secret, and the credentials of each URL, replaced by three asterisks.
 func Secrets(text string) string {
-	return maskSecrets(text, credentials)
+	return maskSecrets(keyWords.ReplaceAllString(text, "${1}"+mask), credentials)
 }
 
 // SecretsInList is like Secrets, for values that are separated by commas or spaces and that must not hide each other.
-// Unlike Secrets, it misses a URL's password if that contains a comma.
+// Unlike Secrets, it misses a URL's password if that contains a comma, and the short last line of a key that has been
+// split into values.
 func SecretsInList(text string) string {
 	return maskSecrets(text, credentialsInList)
 }

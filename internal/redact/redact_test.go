@@ -18,6 +18,7 @@ func TestSecrets(t *testing.T) {
 		`name "eyJ` + random + `.e30.c2ln": too long`:          `name "***": too long`,
 		`key "-----BEGIN EC PRIVATE KEY-----\nMHc" is invalid`: `key "-----BEGIN EC PRIVATE KEY-----***" is invalid`,
 		`issuer "https://pier:a/b@c@login.example/x": invalid`: `issuer "https://***@login.example/x": invalid`,
+		`key "-----BEGIN PRIVATE KEY----- MC4C…" is too long`:  `key "-----BEGIN PRIVATE KEY----- ***" is too long`,
 		`url "https://pier:a,b@login.example"`:                 `url "https://***@login.example"`,
 		`https://token@hooks.example and mail@example.org`:     `https://***@hooks.example and mail@example.org`,
 
@@ -51,7 +52,7 @@ func TestLinesOfAPrivateKeyAreMaskedHoweverTheyAreJoined(t *testing.T) {
 		strings.Join(strings.Fields(key), " "): fullLines,
 		strings.Join(strings.Fields(key), ","): fullLines,
 	} {
-		for _, got := range []string{Secrets(text + " prod"), SecretsInList(text + " prod")} {
+		for _, got := range []string{Secrets(`"` + text + `" prod`), SecretsInList(text + " prod")} {
 			for _, line := range hidden {
 				if strings.Contains(strings.ToLower(got), strings.ToLower(line[:20])) {
 					t.Errorf("the redacted text %q still has the key's line %s", got, line)
