@@ -131,6 +131,11 @@ func (c *Catalog) Names(repo oci.Repo, d digest.Digest) []string {
 	return names
 }
 
+// ListedNames returns those of an image's Names that everyone who may pull can see; see ListsTag.
+func (c *Catalog) ListedNames(repo oci.Repo, d digest.Digest) []string {
+	return slices.DeleteFunc(c.Names(repo, d), func(name string) bool { return !c.ListsTag(repo, oci.Tag(name)) })
+}
+
 // Move is one entry in the history of a tag, with the current status of the image that the tag was moved to.
 type Move struct {
 	fsm.Move

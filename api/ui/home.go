@@ -67,7 +67,7 @@ func (p homePage) findDigest(ctx context.Context, s *httpguard.Session, short fs
 		// Layers and deleted images have digests too, but no page.
 		d, err := p.catalog.CompleteDigest(s, repo, short)
 		if err == nil && p.images.inspector.Has(repo, d) {
-			rows = append(rows, html.Tag{Repository: string(repo), Digest: d.String(), Aliases: p.catalog.Names(repo, d)})
+			rows = append(rows, html.Tag{Repository: string(repo), Digest: d.String(), Aliases: p.catalog.ListedNames(repo, d)})
 		}
 		return len(rows) < maxFound, nil
 	})

@@ -111,7 +111,7 @@ func (im imageViews) heading(s *httpguard.Session, ref reference, info fsm.Manif
 		Tag: html.Tag{
 			Repository: string(ref.repo),
 			Digest:     info.Digest.String(),
-			Aliases:    slices.DeleteFunc(im.catalog.Names(ref.repo, info.Digest), isRequestedTag),
+			Aliases:    slices.DeleteFunc(im.catalog.ListedNames(ref.repo, info.Digest), isRequestedTag),
 			Pushed:     info.Created,
 			By:         info.By,
 		},
@@ -190,7 +190,7 @@ func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *ht
 
 // referenceTo returns ":TAG" with the most specific tag of an image, or "@DIGEST" if the image has no tag.
 func (im imageViews) referenceTo(repo oci.Repo, d digest.Digest) string {
-	if names := im.catalog.Names(repo, d); len(names) > 0 {
+	if names := im.catalog.ListedNames(repo, d); len(names) > 0 {
 		return ":" + names[0]
 	}
 	return "@" + d.String()

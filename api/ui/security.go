@@ -14,7 +14,6 @@ import (
 	"pier/images/inspect"
 	"pier/images/overview"
 	"pier/images/report"
-	"pier/internal/oci"
 )
 
 // maxSecurityTags is how many tags of an image the Security pages show.
@@ -165,8 +164,7 @@ func (p securityPages) row(image overview.ListedImage) html.SecurityRow {
 		Weaknesses: textsOf(image.Weaknesses),
 	}
 
-	isUnlisted := func(name string) bool { return !p.catalog.ListsTag(image.Repo, oci.Tag(name)) }
-	if tags := slices.DeleteFunc(p.catalog.Names(image.Repo, image.Digest), isUnlisted); len(tags) > 0 {
+	if tags := p.catalog.ListedNames(image.Repo, image.Digest); len(tags) > 0 {
 		row.Reference = ":" + tags[0]
 		row.OtherTags = tags[1:min(len(tags), maxSecurityTags)]
 	}

@@ -38,7 +38,7 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 		row.IsBuildCache = im.catalog.IsBuildCache(repo, tag.Digest)
 	}
 
-	if names := im.catalog.Names(repo, tag.Digest); len(names) > 0 {
+	if names := im.catalog.ListedNames(repo, tag.Digest); len(names) > 0 {
 		row.Name = names[0]
 		row.Aliases = names[1:]
 	}
@@ -83,7 +83,7 @@ func (im imageViews) history(s *httpguard.Session, repo oci.Repo, tag oci.Tag, n
 		if move.Digest != "" {
 			row.CanReturn = mayRollBack && !move.Gone && move.Digest != moves[0].Digest
 
-			names := im.catalog.Names(repo, move.Digest)
+			names := im.catalog.ListedNames(repo, move.Digest)
 			if i := slices.IndexFunc(names, isOtherTag); i >= 0 {
 				row.Tag = names[i]
 			}

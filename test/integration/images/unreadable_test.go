@@ -232,6 +232,7 @@ func TestImagesWithImgpkgTagsAreListedLikeOthers(t *testing.T) {
 		// This tag would reveal the digest of a deleted image to callers who may only pull.
 		deleted := f.push(apitest.Runnable(""))
 		f.push(apitest.Runnable(imgpkgTag(deleted, ".image-locations.imgpkg")))
+		f.tag(imgpkgTag(deleted, ".alias"), versioned)
 		f.delete(deleted.String())
 
 		if got := f.Nodes[0].Images.Catalog.Names("prod/app", versioned); got[0] != "5" {
