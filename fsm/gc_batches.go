@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"slices"
 
+	bolt "go.etcd.io/bbolt"
+
 	"pier/internal/oci"
 )
 
@@ -153,10 +155,6 @@ var stageTables = [][]byte{
 
 func sweepPosition(stage byte, k []byte) []byte { return append([]byte{stage}, k...) }
 
-// BlobsPosition returns the From of a SweepBatch that passes over all manifests and tags, and ends only the leases of
-// blobs. The batch's Sweep must name a repository, and select neither the trash nor revoked leases.
-func BlobsPosition() []byte { return sweepPosition(stageLinks, nil) }
-
 // duePosition returns the prefix of the positions of all leases that expire in a cluster hour.
 func duePosition(hour uint32) []byte { return binary.BigEndian.AppendUint32([]byte{stageDue}, hour) }
 
@@ -271,4 +269,36 @@ func parseLeased(stage byte, k, v []byte) (it item, lease []byte) {
 	default:
 		return parseItem(k), v
 	}
+}
+
+// PositionAfterManifests returns the From at which a forced sweep of one repository has passed that repository's
+// manifests. The sweep then finds the deleted tags, and after them the unreferenced blobs. Unless its Trash option is
+// set, it leaves the tags' images alone. PositionAfterManifests returns ErrNameUnknown if there is no such repository.
+func (s *State) PositionAfterManifests(name oci.Repo) ([]byte, error) {
+	return query(s, func(tx *bolt.Tx) ([]byte, error) {
+		repo := findRepo(tx, name)
+		if repo == 0 {
+			return nil, nameUnknown(name)
+		}
+		return sweepPosition(stageLeases, deletedTagItem(repo, "").key()), nil
+	})
+}
+
+// BatchOfDeletedTags returns a batch that removes up to limit tags from a repository's trash, and leaves their images
+// alone. Its Size is 0 if there are none. BatchOfDeletedTags fails only if the state can't be read.
+//
+// A batch has no end position, so only its Size stops it. If another command removes one of the tags first, the batch
+// can reach a blob that has been unreferenced since before the last of them was deleted.
+func (s *State) BatchOfDeletedTags(name oci.Repo, limit int) (SweepBatch, error) {
+	return query(s, func(tx *bolt.Tx) (SweepBatch, error) {
+		tags := deletedTagItem(findRepo(tx, name), "").key()
+		batch := SweepBatch{Sweep: Sweep{Repo: name}, From: sweepPosition(stageLeases, tags)}
+
+		cursor := tx.Bucket(tableLeases).Cursor()
+		for k, lease := cursor.Seek(tags); bytes.HasPrefix(k, tags) && batch.Size < limit; k, lease = cursor.Next() {
+			batch.Sweep.Before = max(batch.Sweep.Before, grantIndex(lease)+1)
+			batch.Size++
+		}
+		return batch, nil
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -142,56 +143,83 @@ func (c *collection) survivorsIn(lists []InUseList, repo oci.Repo) func(fsm.Part
 // next step finds the remaining images again.
 func (c *collection) collectSpared(ctx context.Context) error {
 	for _, repo := range c.spared {
-		isDone, err := c.purgeUnneeded(ctx, repo)
-		if err != nil {
-			return err
-		}
-
-		// The purges have only revoked the leases of the images' parts.
-		err = c.sweepAll(ctx, c.caller, fsm.Sweep{Repo: repo, Revoked: true}, Step{}, &c.total)
-		if IgnoreUnknown(err) != nil {
-			return err
-		}
-		if !isDone {
-			c.total.Resume = sweepProgress{}.encode(fsm.Sweep{})
-			return nil
-		}
-
-		if !c.onlyTrash {
-			if err := c.sweepBlobs(ctx, repo); err != nil {
-				return err
-			}
+		err := c.collectOneByOne(ctx, repo)
+		if IgnoreUnknown(err) != nil || c.total.Resume != "" {
+			return IgnoreUnknown(err)
 		}
 	}
 	return nil
 }
 
+func (c *collection) collectOneByOne(ctx context.Context, repo oci.Repo) error {
+	purger := &purger{collection: c, repo: repo, keeper: c.builds.newKeeper(), refused: make(map[digest.Digest]bool)}
+
+	// A purge renews the lease of a deleted tag's previous image, which an earlier purge may have revoked.
+	for range maxSweepRounds {
+		removedBefore := c.total.Removed
+
+		isDone, err := purger.purgeUnneeded(ctx)
+		if err != nil {
+			return err
+		}
+
+		// The purges have only revoked the leases of the images' parts.
+		if err := c.sweepAll(ctx, c.caller, fsm.Sweep{Repo: repo, Revoked: true}, Step{}, &c.total); err != nil {
+			return err
+		}
+
+		if !isDone {
+			c.total.Resume = sweepProgress{}.encode(fsm.Sweep{})
+			return nil
+		}
+		if c.total.Removed == removedBefore {
+			break
+		}
+	}
+
+	if c.onlyTrash {
+		return purger.sweepTags(ctx)
+	}
+	return purger.sweepTagsAndBlobs(ctx)
+}
+
+// purger removes what a collection may remove from one spared repository.
+type purger struct {
+	*collection
+	repo    oci.Repo
+	keeper  *buildKeeper
+	refused map[digest.Digest]bool // the images whose purge has failed
+
+	// holders is the result of holdersInUse, which stays valid until a list changes or a tag moves.
+	holders     map[digest.Digest]bool
+	holdersAsOf []uint64
+}
+
 // purgeUnneeded purges the images that a sweep of the repository would remove, unless they are needed. It reports
 // whether it has reached the last one before the step ended.
-func (c *collection) purgeUnneeded(ctx context.Context, repo oci.Repo) (isDone bool, _ error) {
-	keeper := c.builds.newKeeper()
-
-	for candidate, err := range c.state.Collectable(repo) {
+func (p *purger) purgeUnneeded(ctx context.Context) (isDone bool, _ error) {
+	for candidate, err := range p.state.Collectable(p.repo) {
 		if err != nil {
 			return false, err
 		}
-		if !c.selects(candidate) {
+		if !p.selects(candidate) || p.refused[candidate.Digest] {
 			continue
 		}
 
-		image := Reference{Repo: repo, Digest: candidate.Digest}
-		err = c.purgeIf(ctx, image, func() error { return c.checkUnneeded(ctx, keeper, image) })
+		image := Reference{Repo: p.repo, Digest: candidate.Digest}
+		err = p.purgeIf(ctx, image, func() error { return p.checkUnneeded(ctx, image.Digest) })
 
 		_, isListedAgain := errors.AsType[*fsm.ReferencedError](err)
 		switch {
 		case isListedAgain || IsUnknown(err) || errors.Is(err, errNeededAgain):
 		case isRefusedPurge(err):
-			c.noteKept(KeptImage{Image: image, Why: fmt.Sprintf("it couldn't be purged (%v)", err)})
+			p.refused[image.Digest] = true
+			p.noteKept(KeptImage{Image: image, Why: fmt.Sprintf("it couldn't be purged (%v)", err)})
 		case err != nil:
 			return false, err
 		default:
-			c.total.Removed++
-			if c.step.isOverAt(time.Now()) {
+			p.total.Removed++
+			if p.step.isOverAt(time.Now()) {
 				return false, nil
 			}
 		}
@@ -208,7 +236,7 @@ func (c *collection) sweeps(image fsm.Leased) bool {
 }
 
 // selects is like sweeps, but for the purges that replace the sweep. Purging the image of a deleted tag points that tag
-// at its previous image, which nobody has put into the trash.
+// at its previous image, which nobody has put into the trash. sweepTags removes the tag in the end.
 func (c *collection) selects(image fsm.Leased) bool {
 	return c.sweeps(image) && (!c.onlyTrash || !image.IsSubstitute)
 }
@@ -236,6 +264,9 @@ func (c *collection) purgeIf(ctx context.Context, image Reference, check func() 
 		restricted = fsm.Restricted{Command: cmd}
 	}
 
+	// No tag leads to the image, so it is enough that the other nodes catch up after the last purge.
+	ctx = propose.WithoutWaitingForAllNodes(ctx)
+
 	for range maxPurgeAttempts {
 		_, events, err := c.state.Events(0, 0)
 		if err != nil {
@@ -247,34 +278,60 @@ func (c *collection) purgeIf(ctx context.Context, image Reference, check func() 
 			return err
 		}
 	}
-	return refuse(Conflict, "its repository keeps changing; try again")
+	return refuse(Conflict, "its repository keeps changing")
 }
 
 // checkUnneeded returns errNeededAgain unless an image may be purged, together with all that only it keeps.
-func (c *collection) checkUnneeded(ctx context.Context, keeper *buildKeeper, image Reference) error {
-	current, err := c.state.Leased(image.Repo, image.Digest)
+func (p *purger) checkUnneeded(ctx context.Context, d digest.Digest) error {
+	image, err := p.state.Leased(p.repo, d)
 	if err != nil {
 		return err
 	}
 
-	lists, err := InUseLists(c.state)
+	lists, err := p.updateHolders()
 	if err != nil {
 		return err
 	}
 
-	holdsImageInUse, err := c.holdersInUse(lists, image.Repo)
-	if err != nil {
-		return err
-	}
-
-	isHolder := func(part fsm.Part) bool { return holdsImageInUse[part.Digest] }
-	if !c.selects(current) || holdsImageInUse[image.Digest] || slices.ContainsFunc(current.Parts, isHolder) {
+	isHolder := func(part fsm.Part) bool { return p.holders[part.Digest] }
+	if !p.selects(image) || p.holders[d] || slices.ContainsFunc(image.Parts, isHolder) {
 		return errNeededAgain
 	}
-	if keeper.needOf(ctx, current, c.survivorsIn(lists, image.Repo)).exists() {
+	if p.keeper.needOf(ctx, image, p.survivorsIn(lists, p.repo)).exists() {
 		return errNeededAgain
 	}
 	return nil
+}
+
+// updateHolders returns the current in-use lists, and brings p.holders up to date with them. It also returns the errors
+// of holdersInUse.
+func (p *purger) updateHolders() ([]InUseList, error) {
+	_, events, err := p.state.Events(0, 0)
+	if err != nil {
+		return nil, err
+	}
+
+	lists, err := InUseLists(p.state)
+	if err != nil {
+		return nil, err
+	}
+
+	asOf := []uint64{events.Last}
+	for _, list := range lists {
+		asOf = append(asOf, list.Generation)
+	}
+	if slices.Equal(asOf, p.holdersAsOf) {
+		return lists, nil
+	}
+
+	holders, err := p.holdersInUse(lists, p.repo)
+	if err != nil {
+		return nil, err
+	}
+
+	p.holders = holders
+	p.holdersAsOf = asOf
+	return lists, nil
 }
 
 // holdersInUse returns the untagged manifests that are in use, and those whose removal would take one of them along:
@@ -317,34 +374,57 @@ func (c *collection) holdersInUse(lists []InUseList, repo oci.Repo) (map[digest.
 	return holders, nil
 }
 
-// sweepBlobs removes the blobs of a spared repository that no manifest references, such as those of a broken push.
-func (c *collection) sweepBlobs(ctx context.Context, repo oci.Repo) error {
-	checkNoneInUse := func() error {
-		lists, err := InUseLists(c.state)
-		if err != nil {
+// sweepTags removes the deleted tags, and leaves their images alone.
+func (p *purger) sweepTags(ctx context.Context) error {
+	for {
+		batch, err := p.state.BatchOfDeletedTags(p.repo, sweepBatchSize)
+		if err != nil || batch.Size == 0 {
 			return err
 		}
 
-		_, err = c.holdersInUse(lists, repo)
+		checkUnchanged := func() error {
+			current, err := p.state.BatchOfDeletedTags(p.repo, sweepBatchSize)
+			if err == nil && !reflect.DeepEqual(current, batch) {
+				return errNeededAgain
+			}
+			return err
+		}
+
+		if _, err := p.sweep(ctx, batch, checkUnchanged); err != nil && !errors.Is(err, errNeededAgain) {
+			return err
+		}
+	}
+}
+
+// sweepTagsAndBlobs removes the deleted tags, and the blobs that no manifest references, such as those of a broken
+// push. It stops if one of those blobs is in use.
+func (p *purger) sweepTagsAndBlobs(ctx context.Context) error {
+	sweep := fsm.Sweep{Repo: p.repo, Before: p.state.AppliedIndex() + 1}
+	checkNoBlobInUse := func() error {
+		_, err := p.updateHolders()
 		return err
 	}
-	submit := func(batch fsm.SweepBatch) (fsm.Result, error) {
-		return c.log.ProposeWhile(ctx, c.caller, batch, checkNoneInUse)
+
+	from, err := p.state.PositionAfterManifests(p.repo)
+	for err == nil && len(from) > 0 {
+		from, err = p.sweep(ctx, fsm.SweepBatch{Sweep: sweep, Size: sweepBatchSize, From: from}, checkNoBlobInUse)
 	}
 
-	sweep := fsm.Sweep{Repo: repo, Before: c.state.AppliedIndex() + 1}
-	for from := fsm.BlobsPosition(); len(from) > 0; {
-		batch, err := sweepBatch(submit, sweep, from)
-		if errors.Is(err, errNeededAgain) {
-			return nil
-		}
-		if err != nil {
-			return IgnoreUnknown(err)
-		}
-
-		c.total.Removed += batch.Swept.Removed
-		c.total.Freed += batch.Swept.Freed
-		from = batch.Next
+	if errors.Is(err, errNeededAgain) {
+		return nil
 	}
-	return nil
+	return err
+}
+
+// sweep proposes one batch unless check fails, and returns the position of the next one, which is empty at the end.
+func (p *purger) sweep(ctx context.Context, batch fsm.SweepBatch, check func() error) (next []byte, _ error) {
+	result, err := p.log.ProposeWhile(ctx, p.caller, batch, check)
+	if err != nil {
+		return nil, err
+	}
+
+	done := result.(fsm.SweepBatchResult)
+	p.total.Removed += done.Swept.Removed
+	p.total.Freed += done.Swept.Freed
+	return done.Next, nil
 }

@@ -112,17 +112,12 @@ func (c garbageCollection) collect(
 }
 
 func warnOfKeptImages(s *httpguard.Session, collected images.Collected) {
-	if collected.KeptCount == 0 {
-		return
-	}
-
 	for _, kept := range collected.Kept {
 		s.Warn(fmt.Sprintf("kept %s, because %s", kept.Image, kept.Why))
 	}
 	if more := collected.KeptCount - len(collected.Kept); more > 0 {
 		s.Warn(fmt.Sprintf("kept %d more; `pier image ls --untagged REPOSITORY` lists them", more))
 	}
-	s.Warn("in a repository with such an image, some deleted tags may stay in the trash until they expire")
 }
 
 func (c garbageCollection) purge(

@@ -1,6 +1,7 @@
 package images_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -77,9 +78,12 @@ func TestImmediateCollectionFreesTheOtherImagesBesideARelease(t *testing.T) {
 				f.Want(f.Do("POST", "/v2/prod/app/blobs/uploads/?digest="+upload.String(), []byte("half of a push"), f.As("ci")),
 					201, "")
 
-				// The second run must not take the previous image of a deleted tag for a deleted one.
 				f.collect(onlyTrash)
-				f.collect(onlyTrash)
+
+				// A later run would take the previous image of a tag that stayed in the trash for a deleted one.
+				if left, _, err := f.Nodes[0].State.Trash("prod/app", "", 10); err != nil || len(left) > 0 {
+					f.Errorf("the trash has %+v, %v, want nothing", left, err)
+				}
 
 				f.wantLayers("an image that was deleted by tag", byTag, false)
 				f.wantLayers("an image that was deleted by digest", byDigest, false)
@@ -134,6 +138,27 @@ func TestImmediateCollectionKeepsAnImageThatIsTaggedJustBeforeItsPurge(t *testin
 
 		f.collectInSteps(log)
 		f.Must(node.State.ResolveTag("prod/app", "promoted"))
+	})
+}
+
+func TestImmediateCollectionKeepsAnImageThatComesIntoUseBetweenTwoPurges(t *testing.T) {
+	withRelease(t, func(f signing, _ build) {
+		untagged := []digest.Digest{f.push(apitest.Runnable("")), f.push(apitest.Runnable(""))}
+		slices.Sort(untagged)
+
+		node := f.Nodes[0]
+		log := leaderLog{node.Log, func(cmd fsm.Command) error {
+			if _, isPurge := fsm.Unwrap(cmd).(fsm.Purge); isPurge {
+				reportInUse(f, node, "prod/app@"+untagged[1].String())
+			}
+			return nil
+		}}
+
+		all := images.New(images.Config{State: node.State.State, Blobs: node.Blobs(), Log: log})
+		f.Must(all.Repositories.Collect(f.Context(), propose.Internal("a test"), "prod/app", false, images.Step{}))
+
+		f.wantStored("the first image", untagged[0], false)
+		f.wantStored("the image that has come into use", untagged[1], true)
 	})
 }
 

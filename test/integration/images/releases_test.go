@@ -175,13 +175,13 @@ func TestImmediateCollectionSparesTheBuildOfARelease(t *testing.T) {
 		f.tag("v1", platform)
 		f.Want(f.Do("DELETE", prodManifests+"build-1", nil, f.As("ci")), 202, "")
 
-		for _, onlyTrash := range []bool{false, true} {
-			f.Want(f.Admin(client.Collect.Path, client.CollectRequest{Trash: onlyTrash}), 200, "")
-
+		for _, onlyTrash := range []bool{true, false} {
 			warnings := f.collect(onlyTrash)
 			if want := "kept prod/app@" + signed.index.String(); !strings.Contains(warnings, want) {
 				f.Errorf("the collection warns %q, want %q", warnings, want)
 			}
+
+			f.Want(f.Admin(client.Collect.Path, client.CollectRequest{Trash: onlyTrash}), 200, "")
 			f.pull("v1", 200)
 		}
 
