@@ -17,8 +17,8 @@ import (
 // maxForecastExamples limits each list in a Forecast.
 const maxForecastExamples = 1000
 
-// A forecast holds all tags of a repository in memory, so the forecasts of a node share a pool with a unit for each tag.
-// A large repository counts as maxTagsOfTeam. Only one of them fits at a time, and it leaves space for small ones.
+// A forecast holds all tags of a repository in memory, so a node's forecasts share a pool with a unit for each tag. A
+// larger repository counts as maxTagsOfTeam. Only one of those fits at a time, and it leaves space for small ones.
 const (
 	maxForecastTags = 150_000
 	maxTagsOfTeam   = 100_000

@@ -14,7 +14,7 @@ import (
 // reference, so only a rule that asks for these tags may delete them.
 const digestPrefix = "sha256-"
 
-// isAttachment reports whether a tag is one of those that are removed together with the image that they are named after.
+// isAttachment reports whether a tag is removed together with the image that it is named after.
 func isAttachment(tag oci.Tag) bool {
 	subject, isNamedAfterDigest := fsm.SubjectOfTag(tag)
 	return isNamedAfterDigest && slices.Contains(fsm.AttachedTags(subject), tag)
