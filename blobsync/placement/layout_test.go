@@ -258,3 +258,16 @@ func TestNoTwoNodesWaitForEachOther(t *testing.T) {
 		}
 	})
 }
+
+func TestAbsentNodesGetBlobsOnlyIfTheOthersAreNoMajority(t *testing.T) {
+	for away, want := range map[int]int{0: 5, 2: 3, 3: 5} {
+		nodes := inZones("abcde")
+		for i := range away {
+			nodes[i].Away = true
+		}
+
+		if got := New(nodes, Settings{}).Active(); len(got) != want {
+			t.Errorf("with %d of five nodes away, blobs are placed on %v, want %d nodes", away, got, want)
+		}
+	}
+}

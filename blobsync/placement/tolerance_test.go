@@ -162,3 +162,24 @@ func TestPushesNeedASecondZone(t *testing.T) {
 		t.Errorf("Tolerance = %+v, want 0 failures for pushes and 2 for pulls", got)
 	}
 }
+
+func TestZoneLimitsOnlyIfItCostsMoreThanAFifth(t *testing.T) {
+	// Without zones, these nodes could store about 200 bytes.
+	for last, want := range map[int64]string{160: "", 159: "c"} {
+		nodes := inZones("aabbc")
+		for i := range nodes {
+			nodes[i].Capacity = 110
+		}
+		nodes[4].Capacity = last
+
+		if got := New(nodes, Settings{Replicas: 3}).LimitingZone(); got != want {
+			t.Errorf("LimitingZone with the capacity %d in zone c = %q, want %q", last, got, want)
+		}
+	}
+}
+
+func TestNoSpaceIsFreeWhileNoNodeHasReported(t *testing.T) {
+	if got := New(inZones("abc"), Settings{}).FreeSpace(nil); got != 0 {
+		t.Errorf("FreeSpace without any reports = %d, want 0", got)
+	}
+}
