@@ -105,3 +105,19 @@ func TestFloodDoesntResetFailuresOfCachedLogin(t *testing.T) {
 		t.Errorf("correct guess after many wrong ones = %v, want a TooManyLoginsError", err)
 	}
 }
+
+// Otherwise, many guesses could be checked at once after the first backoff.
+func TestCheckRestartsTheDelayFromTheThresholdOn(t *testing.T) {
+	for failures, want := range map[int]time.Duration{4: 0, 5: initialBackoff} {
+		backoff, now := newLoginBackoff(5, time.Minute), time.Unix(1_000_000, 0)
+		for range failures {
+			backoff.recordFailure("x", now)
+		}
+
+		later := now.Add(time.Minute)
+		backoff.restart("x", later)
+		if got := backoff.remaining("x", later); got != want {
+			t.Errorf("the delay during a check after %d failures = %v, want %v", failures, got, want)
+		}
+	}
+}

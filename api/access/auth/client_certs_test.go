@@ -315,3 +315,13 @@ func TestLargeChainsAreNotParsed(t *testing.T) {
 }
 
 func discardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }
+
+func TestRefusalOfALongChainCountsItsIntermediates(t *testing.T) {
+	root := testca.NewCA("root", time.Hour)
+	verifier, _ := verifierFor(t, root.PEM())
+
+	_, _, err := verifier.Verify(t.Context(), slices.Repeat([]*x509.Certificate{root.Certificate}, 9), "x", time.Now())
+	if want := "8 intermediate certificates; at most 7"; !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("Verify of nine certificates = %v, want an error with %q", err, want)
+	}
+}

@@ -119,13 +119,14 @@ func TestInvalidGrantsAreRejected(t *testing.T) {
 		allow("a", Pull, "a//b"), allow("a", Pull, "A"), allow("a", Pull, "a**"),
 		allow("a", Pull, "**/**"), allow("a", Pull, "a?"),
 		allow("a", Pull, strings.Repeat("a", 256)), allow("a\x00", Pull, "a"),
+		allow("a", Backup, "team/**"), allow("a", Monitor, "app"), allow("anonymous", Report, "a"),
 	} {
 		if g.Validate() == nil {
 			t.Errorf("the invalid grant %q was accepted, want an error", g)
 		}
 	}
 	for _, g := range []Grant{allow("alice", Admin, "**"), allow("group:dev", Delete, "team/*"),
-		allow("anonymous", Push, "public/**")} {
+		allow("anonymous", Push, "public/**"), allow("archive", Backup, "**")} {
 		if err := g.Validate(); err != nil {
 			t.Errorf("the valid grant %v was rejected: %v", g, err)
 		}

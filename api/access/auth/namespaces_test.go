@@ -89,3 +89,30 @@ func TestAllowanceIsSharedOnlyWithinATeam(t *testing.T) {
 		}
 	}
 }
+
+func TestTeamIsTheOutermostNamespaceThatAnAdministratorHasGivenAway(t *testing.T) {
+	perms := NewPermissions(true, nil, []Grant{
+		allow("alice", Owner, "corp/pay/**"), allow("bob", Owner, "corp/pay/eu/**"),
+		{Subject: "carol", Right: Owner, Pattern: "shop/web/**", Delegated: true},
+	})
+
+	for namespace, want := range map[pattern.Namespace]pattern.Namespace{
+		"corp/pay": "corp/pay", "corp/pay/eu": "corp/pay", "corp/payroll": "corp", "shop/web": "shop",
+	} {
+		if got := perms.TeamOf(namespace); got != want {
+			t.Errorf("TeamOf(%s) = %s, want %s", namespace, got, want)
+		}
+	}
+}
+
+func TestGroupOfSeveralTeamsTakesItsEarliestTurn(t *testing.T) {
+	perms := NewPermissions(true, nil, nil).WithDelegatedGroups(map[string][]pattern.Namespace{
+		"a": {"pay"}, "b": {"pay"}, "both": {"pay", "shop"},
+	})
+
+	groups := []string{"a", "b", "both"}
+	perms.prioritize(groups)
+	if want := []string{"a", "both", "b"}; !slices.Equal(groups, want) {
+		t.Errorf("the groups are in the order %v, want %v", groups, want)
+	}
+}

@@ -20,6 +20,7 @@ type fakeProvider struct {
 	pages  map[string]string // passwords by user name
 	groups []string
 	as     string // the user's name at the provider, if it differs
+	id     string // the user's permanent ID
 	silent bool
 	asked  []string
 	stuck  chan struct{}
@@ -51,7 +52,9 @@ func (b *fakeProvider) answer(ctx context.Context, what, provider, name string, 
 	if b.as != "" {
 		name = b.as
 	}
-	return Caller{Kind: KindUser, Name: name, Groups: b.groups, Provider: "corp", ProviderGeneration: 5}, nil
+	return Caller{
+		Kind: KindUser, Name: name, Groups: b.groups, ExternalID: b.id, Provider: "corp", ProviderGeneration: 5,
+	}, nil
 }
 
 func (b *fakeProvider) Check(ctx context.Context, provider, name, password string) (Caller, error) {
@@ -633,6 +636,47 @@ func TestHasAccountAsksTheDirectory(t *testing.T) {
 	for name, want := range map[string]bool{"alice": true, "Alice": true, "off": true, "hub-user": false, "a b": false} {
 		if got, err := l.HasAccount(t.Context(), d, name, "192.0.2.1", find); got != want || err != nil {
 			t.Errorf("HasAccount(%q) = %v, %v, want %v", name, got, err, want)
+		}
+	}
+}
+
+func TestBoundAccountAcceptsOnlyItsUserAndOutlastsAnEdit(t *testing.T) {
+	edited := Provider{Name: "corp", Generation: 6, LoginsSince: 5}
+
+	for _, test := range []struct {
+		name, boundTo string
+		generation    uint64
+		want          bool
+	}{
+		{"an unbound account", "", 6, true},
+		{"the user's own account", "id", 6, true},
+		{"an account that is bound to someone else", "another id", 6, false},
+		{"a login from before a harmless edit", "id", 5, true},
+		{"such a login to an unbound account", "", 5, false},
+		{"a login from before a revoking edit", "id", 4, false},
+	} {
+		account := Principal{Name: "alice", Kind: KindUser, Provider: "corp", ExternalID: test.boundTo}
+		user := Caller{Name: "alice", Provider: "corp", ProviderGeneration: test.generation, ExternalID: "id"}
+
+		perms := NewPermissions(true, []Principal{account}, nil, edited)
+		if _, got := perms.FromProvider(user, time.Now()); got != test.want {
+			t.Errorf("%s: FromProvider = %t, want %t", test.name, got, test.want)
+		}
+	}
+}
+
+// The edit leaves the user's tokens valid, but the provider may now refuse the password.
+func TestPasswordIsCheckedAgainAfterAHarmlessEdit(t *testing.T) {
+	l, _, b := withFakeProvider(t, "alice:right one")
+	b.id = "id"
+
+	edited := Provider{Name: "corp", Generation: 6, LoginsSince: 5, Passwords: true}
+	alice := Principal{Name: "alice", Kind: KindUser, Provider: "corp", ExternalID: "id"}
+
+	for _, provider := range []Provider{corp(), edited} {
+		_, err := l.Login(t.Context(), NewPermissions(true, []Principal{alice}, nil, provider), "alice", "right one", "x")
+		if calls := b.takeCalls(); err != nil || len(calls) != 1 {
+			t.Errorf("the login with %+v = %v after the calls %q, want success after one call", provider, err, calls)
 		}
 	}
 }

@@ -111,3 +111,77 @@ func TestSharedLoginDoesNotHelpGuessers(t *testing.T) {
 		}
 	})
 }
+
+// loginWithoutCheck reports whether a login succeeds without a password check of its own.
+func loginWithoutCheck(t *testing.T, l *Authenticator, account, password, from string) bool {
+	_, err := l.share(t.Context(), Principal{Name: account}, account, password, from, time.Hour,
+		func() (Caller, error) { return Caller{}, ErrWrongLogin })
+	return err == nil
+}
+
+// verify makes a password the shared one of an account, for an hour.
+func verify(t *testing.T, l *Authenticator, account, password string) {
+	t.Helper()
+
+	_, err := l.share(t.Context(), Principal{Name: account}, account, password, "first", time.Hour,
+		func() (Caller, error) { return Caller{}, nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestSharingStopsAfterTooManyGuessesForAFailureWindow(t *testing.T) {
+	for _, test := range []struct {
+		name        string
+		own, others int // the guesses from the client's address, and from one other address each
+		wait        time.Duration
+		want        bool
+	}{
+		{name: "four guesses", own: 4, want: true},
+		{name: "five guesses", own: 5},
+		{name: "99 guesses from elsewhere", others: 99, want: true},
+		{name: "100 guesses from elsewhere", others: 100},
+		{name: "guesses 15 minutes ago", own: 5, wait: 15 * time.Minute},
+		{name: "older guesses", own: 5, wait: 15*time.Minute + time.Second, want: true},
+	} {
+		l, clock := newTestAuthenticator(t)
+		verify(t, l, "ci", "right one")
+
+		for i := range test.own {
+			loginWithoutCheck(t, l, "ci", fmt.Sprint("guess ", i), "client")
+		}
+		for i := range test.others {
+			loginWithoutCheck(t, l, "ci", fmt.Sprint("guess ", i), strconv.Itoa(i))
+		}
+		clock.advance(test.wait)
+
+		if got := loginWithoutCheck(t, l, "ci", "right one", "client"); got != test.want {
+			t.Errorf("after %s, the right password needs no check: %t, want %t", test.name, got, test.want)
+		}
+	}
+}
+
+func TestLatestVerifiedPasswordIsShared(t *testing.T) {
+	l, _ := newTestAuthenticator(t)
+	verify(t, l, "ci", "old one")
+	verify(t, l, "ci", "new one")
+
+	if loginWithoutCheck(t, l, "ci", "old one", "x") || !loginWithoutCheck(t, l, "ci", "new one", "x") {
+		t.Error("a directory has confirmed a new password, but it isn't the only one that is shared")
+	}
+}
+
+func TestFullTableOfSharedLoginsTakesAnotherOnlyOnceSomeHaveExpired(t *testing.T) {
+	l, clock := newTestAuthenticator(t)
+	for i := range maxCachedLogins {
+		verify(t, l, strconv.Itoa(i), "right one")
+	}
+
+	for _, want := range []bool{false, true} {
+		verify(t, l, "ci", "right one")
+		if got := loginWithoutCheck(t, l, "ci", "right one", "x"); got != want {
+			t.Errorf("another account's login is shared (the others have expired: %t) = %t, want %t", want, got, want)
+		}
+		clock.advance(time.Hour)
+	}
+}

@@ -466,3 +466,29 @@ func BenchmarkVerify(b *testing.B) {
 		}
 	})
 }
+
+func TestClientsAreToldToRenewBeforeAFastClockExpiresTheToken(t *testing.T) {
+	for ttl, want := range map[time.Duration]time.Duration{
+		5 * time.Minute: 4*time.Minute + 30*time.Second, 20 * time.Second: 10 * time.Second,
+	} {
+		issued := time.Unix(1_000_000, 0)
+		if got := (Token{Issued: issued, Expiry: issued.Add(ttl)}).Lasts(); got != want {
+			t.Errorf("a token for %v is announced with %v, want %v", ttl, got, want)
+		}
+	}
+}
+
+func TestOnlyASessionKnowsWhenItBegan(t *testing.T) {
+	k, now := keys(t, 1), time.Unix(1_000_000, 0)
+
+	for use, want := range map[Use]time.Time{UseSession: now, UseRefresh: {}, UseAccess: {}} {
+		token, err := k.Issue(use, Caller{Kind: KindUser, Name: "alice"}, nil, now, time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if caller, err := k.Verify(use, token.Text, now); err != nil || !caller.SessionStart.Equal(want) {
+			t.Errorf("the session of a token for %s began at %v (%v), want %v", use, caller.SessionStart, err, want)
+		}
+	}
+}
