@@ -124,6 +124,10 @@ simulate: ## run random operations and faults against a model; SEEDS=1-200, COUN
 planted-bugs: ## check that the simulation finds each bug in test/simulation/bugs_test.go; BUG=name selects one
 	go test -tags planted -count=1 -timeout 0 -v -run '^TestPlantedBugs$$/$(BUG)' ./test/simulation
 
+.PHONY: test-mutations
+test-mutations: tool-gremlins ## check that the packages without I/O notice changes to their rules; ARGS selects packages
+	go run ./test/mutations $(ARGS)
+
 .PHONY: chaos
 chaos: ## run real nodes through ten minutes of power cuts and other faults, ten more in zones, and every case, as root
 	go run ./test/chaos -minutes 10
@@ -365,6 +369,7 @@ INSTALL_FOR_RELEASE := GOTOOLCHAIN=$(RELEASE_GO) go install
 
 $(eval $(call tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,v2.15.0,$(INSTALL)))
 $(eval $(call tool,actionlint,github.com/rhysd/actionlint/cmd/actionlint,v1.7.12,$(INSTALL_QUICKLY)))
+$(eval $(call tool,gremlins,github.com/go-gremlins/gremlins/cmd/gremlins,v0.6.0,$(INSTALL_QUICKLY)))
 $(eval $(call tool,indexdb,golang.org/x/vulndb/cmd/indexdb,v0.0.0-20261105234957-e22db6528018,$(INSTALL)))
 $(eval $(call tool,govulncheck,golang.org/x/vuln/cmd/govulncheck,v1.9.0,$(INSTALL_FOR_RELEASE),-$(RELEASE_GO)))
 $(eval $(call tool,nfpm,github.com/goreleaser/nfpm/v2/cmd/nfpm,v2.48.0,$(INSTALL_FOR_RELEASE),-$(RELEASE_GO)))

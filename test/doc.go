@@ -3,7 +3,8 @@
 //   - repo checks the repository itself, such as its imports, links and alerts.
 //   - integration and simulation run whole clusters inside the test process, and need nothing but Go.
 //   - e2e needs other programs or root. Those tests have the build tag e2e, and each suite has a Make target.
-//   - chaos injects faults into real processes, and bench compares speeds. Both are programs.
+//   - chaos injects faults into real processes, bench compares speeds, and mutations tests the tests. All three are
+//     programs.
 //   - kit has the helpers that all tests share.
 //
 // Production code must not import any of these packages. repo/imports_test.go says which of them the tests of other
