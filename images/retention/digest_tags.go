@@ -16,8 +16,8 @@ const digestPrefix = "sha256-"
 
 // isAttachment reports whether a tag is removed together with the image that it is named after.
 func isAttachment(tag oci.Tag) bool {
-	subject, isNamedAfterDigest := fsm.SubjectOfTag(tag)
-	return isNamedAfterDigest && slices.Contains(fsm.AttachedTags(subject), tag)
+	_, ok := fsm.SubjectOfTag(tag)
+	return ok
 }
 
 // isShielded reports whether a rule may neither delete nor count a tag. That is the case if the tag begins with
