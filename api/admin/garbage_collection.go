@@ -156,6 +156,7 @@ func (c garbageCollection) finish(
 		Removed: result.Removed,
 		Shared:  toStrings(result.SharedInRepo),
 		Blocked: result.Blocked,
+		Kept:    convertAll(result.Kept, func(kept images.KeptImage) string { return kept.Image.String() }),
 		Waiting: c.removeFiles(ctx, nodes, since),
 	}
 

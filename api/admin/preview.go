@@ -55,7 +55,7 @@ func (rs Repositories) Preview(
 		if err := p.addImages(digests); err != nil {
 			return client.Preview{}, err
 		}
-		p.result.LosingSignature, err = rs.losingSignature(ctx, s, p.repo, digests)
+		err = rs.addLostSignatures(ctx, s, &p.result, p.repo, digests)
 	default:
 		if err := p.addTags(ctx, "*", nil); err != nil {
 			return client.Preview{}, err
@@ -66,22 +66,25 @@ func (rs Repositories) Preview(
 	return p.result, err
 }
 
-// losingSignature returns the tags that would lose a signature with the given images. Only callers who may delete are
+// addLostSignatures adds the tags that would lose a signature with the given images. Only callers who may delete are
 // told, because others might not be allowed to see those images.
-func (rs Repositories) losingSignature(
-	ctx context.Context, s *httpguard.Session, repo oci.Repo, digests []digest.Digest,
-) ([]string, error) {
+func (rs Repositories) addLostSignatures(
+	ctx context.Context, s *httpguard.Session, preview *client.Preview, repo oci.Repo, digests []digest.Digest,
+) error {
 	if !s.MayDelete(repo) {
-		return nil, nil
+		return nil
 	}
 
-	// An unreadable layer must not keep anybody from deleting an image.
 	lost, err := rs.images.Builds.LosingSignatures(ctx, s.Who(), repo, digests)
+	preview.LosingSignature = toStrings(lost.Tags)
+
+	// An unreadable layer must not keep anybody from deleting an image.
 	if unknown := lost.Unknown; len(unknown) > 0 {
+		preview.MayLoseSignature = toStrings(unknown)
 		s.Warn(fmt.Sprintf("it is unknown whether other images would lose a signature, because not all of their "+
 			"signatures can be read (%d, such as %s@%s)", len(unknown), repo, unknown[0]))
 	}
-	return toStrings(lost.Tags), err
+	return err
 }
 
 // parsePreviewedImages returns the distinct digests in a space-separated list.

@@ -82,6 +82,9 @@ type Collected struct {
 	Shared []string `json:"shared,omitempty"`
 	// Blocked is true if the purged image was mirrored. It is then not fetched from its upstream again.
 	Blocked bool `json:"blocked,omitempty"`
+	// Kept names up to ten untagged images, as `REPOSITORY@DIGEST`, that a garbage collection has left because they are
+	// still needed. The response's warnings say why.
+	Kept []string `json:"kept,omitempty"`
 	// Resume is set if a stepwise garbage collection hasn't finished. Each response counts only its own step.
 	Resume string `json:"resume,omitempty"`
 }

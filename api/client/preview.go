@@ -63,6 +63,9 @@ type Preview struct {
 	// LosingSignature lists the other tags that would lose a signature, because they point at a platform of a selected
 	// image. It has up to 100 tags for each platform.
 	LosingSignature []string `json:"losing_signature,omitempty"`
+	// MayLoseSignature has the digests of the images for which that is unknown, because not all of their signatures can
+	// be read.
+	MayLoseSignature []string `json:"may_lose_signature,omitempty"`
 }
 
 // Add counts an entry, and lists it unless MaxAffected entries that matter at least as much are listed already.

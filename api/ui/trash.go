@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"pier/api/access/auth"
 	"pier/api/access/httpguard"
@@ -118,5 +119,5 @@ func parseEmptying(form url.Values) client.CollectRequest {
 }
 
 func emptiedNotice(_ url.Values, _ client.CollectRequest, out client.Collected) html.Notice {
-	return append(html.Say(html.EmptiedTrash), leftoversNotice(out)...)
+	return slices.Concat(html.Say(html.EmptiedTrash), listNotice(html.ImagesStay, out.Kept), leftoversNotice(out))
 }

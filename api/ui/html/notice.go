@@ -46,6 +46,7 @@ const (
 	Purged            = "Permanently deleted %s. Earlier backups and pulled copies aren't affected."
 	ChangedPassword   = "Your password was changed."
 	EmptiedTrash      = "Emptied the trash."
+	ImagesStay        = "These untagged images were kept because they are still needed: %s."
 	LayersStay        = "These layers were kept because other images use them: %s."
 	NodesWillCatchUp  = "These nodes will delete their replicas when they are back online: %s."
 	SomeTagsHaveMoved = "Tags that were moved or deleted in the meantime were skipped."
@@ -68,7 +69,8 @@ var noticeTexts = []string{
 	RestoredTags, TagsAreTaken, NotRestored, MoreToRestore, ChangedPassword,
 	BecomesPublic, BecomesInternal, BecomesReadable, HasHiddenReaders,
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
-	LayersStay, NodesWillCatchUp, SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
+	ImagesStay, LayersStay, NodesWillCatchUp,
+	SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
 	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails, NotAllowed, ImageIsBlocked, ClientsFallBack, PreventFallback,
 }
 

@@ -359,3 +359,21 @@ func TestPullCommandPrefersLatestAndThenVersions(t *testing.T) {
 		f.see("/app?filter=pr-1", "/app:pr-1</code>")
 	})
 }
+
+func TestEmptyTrashFormNamesTheImagesThatStay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		d := pushVersions(f, "team/app", "1", "2")
+		f.Propose(fsm.Finalize{To: fsm.Level})
+		f.Propose(fsm.DeleteTags{Repo: "team/app", Tags: []fsm.TagAt{{Tag: "1"}}})
+		f.User("root", "admin:**")
+
+		running := "team/app@" + d["1"]
+		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", Images: []string{running}}), 200, "")
+
+		root := logIn(f, n, "root")
+		follow(f, submit(f, n, "/-/trash/empty", root, "repository=team/app", "to=/-/trash"), root,
+			"kept because they are still needed: "+running, "The trash is empty.")
+	})
+}

@@ -147,8 +147,9 @@ func TestExportAndPreviewNameThePlatformThatCannotBeExamined(t *testing.T) {
 
 		path := fmt.Sprintf("/api/v1/images/preview?repository=prod/app&digests=%s+%s", costlyBuild, ordinaryBuild)
 		response := f.Want(f.Do("GET", path, nil, f.As("ci")), 200, "")
-		if got := apitest.Decode[client.Preview](f.Fixture, response).LosingSignature; !slices.Equal(got, []string{"c"}) {
-			f.Errorf("the deletion would unsign %v, want c", got)
+		preview := apitest.Decode[client.Preview](f.Fixture, response)
+		if !slices.Equal(preview.LosingSignature, []string{"c"}) || len(preview.MayLoseSignature) != 1 {
+			f.Errorf("the preview = %+v, want c to lose its signature, and one image to be unknown", preview)
 		}
 		if got := response.Header.Get("Warning"); !strings.Contains(got, costly.String()) {
 			f.Errorf("the preview warns %q, want it to name %s", got, costly)
@@ -168,7 +169,6 @@ func TestLargeBuildCacheTakesNoPlaceFromAnImage(t *testing.T) {
 		f.push(apitest.Runnable("v1"))
 
 		cache := func(tag, note string) cosign.Artifact {
-			time.Sleep(time.Second)
 			artifact := cosign.New("application/vnd.buildkit.cacheconfig.v0", []byte("{}"), "x.tar", []byte(tag))
 			artifact.Tag = tag
 			artifact.Manifest.Annotations = image.Note(note)

@@ -82,6 +82,7 @@ func CollectInSteps(s *cli.Session, request client.CollectRequest) error {
 
 		total.Removed += step.Removed
 		total.Freed += step.Freed
+		total.Kept = append(total.Kept, step.Kept...)
 		total.Waiting = append(total.Waiting, step.Waiting...)
 		if step.Resume == "" {
 			break
@@ -92,8 +93,8 @@ func CollectInSteps(s *cli.Session, request client.CollectRequest) error {
 			"removed "+cli.Counted(total.Removed, "item")+" and freed "+cli.FormatSize(total.Freed))
 	}
 
-	slices.Sort(total.Waiting)
-	total.Waiting = slices.Compact(total.Waiting)
+	total.Kept = slices.Compact(slices.Sorted(slices.Values(total.Kept)))
+	total.Waiting = slices.Compact(slices.Sorted(slices.Values(total.Waiting)))
 
 	bar.Clear()
 	return s.Print(total, func(w io.Writer) { PrintGCResult(w, total) })
