@@ -48,6 +48,8 @@ type change struct {
 	undeleting bool
 	// copying is true if the current command stores a manifest that someone else has written.
 	copying bool
+	// spared is set while a SweepExcept is applied.
+	spared sparedItems
 
 	// repos caches repository records, so that each is written only once, at the end of the transaction.
 	repos map[repoID]*openRepo

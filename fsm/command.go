@@ -123,6 +123,7 @@ var commandTable = []commandRow{
 	138: {ForgetObjects{}, 3, ungated, routine},
 	139: {DropObjects{}, 3, ungated, ordinary},
 	160: {ConfirmObject{}, 4, ungated, ordinary},
+	170: {WakeUntagged{}, 5, ungated, routine},
 
 	// TraitsOf takes the last two columns from the command inside a wrapper.
 	auditedNumber:    {Audited{}, 2, ungated, ordinary},

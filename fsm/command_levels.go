@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/model"
@@ -14,7 +15,7 @@ import (
 // Level is the version of the command set that this build can apply. A release that adds commands, optional fields or
 // rules increments it. Each node records its level with BootNode when it starts, so that nothing new is used until all
 // members can apply it. The value changes, so guard a feature with the number of its own level instead.
-const Level = 4
+const Level = 5
 
 // FirstFinalizedLevel is the lowest level that a cluster reaches only through Finalize. A cluster moves to level 2 as
 // soon as all its members support that level.
@@ -64,6 +65,9 @@ func (c *change) recordLevel(level int) {
 	if storedLevel(c.tx) < 3 && level >= 3 {
 		c.beginLevel3()
 	}
+	if storedLevel(c.tx) < 5 && level >= 5 {
+		c.beginLevel5()
+	}
 	c.putNumber(keyFormat, uint64(level))
 }
 
@@ -85,15 +89,24 @@ func (s *State) Level() int {
 }
 
 // Finalize ends an upgrade by raising the state to the command level To. From then on, the cluster may use the commands
-// and rules of that level, and can't go back to an older version.
+// and rules of that level, and can't go back to an older version. Propose the result of State.FinalizeCommand.
 type Finalize struct {
 	To int
+
+	// BuildCaches and Statements name the existing manifests that have those roles. Nodes can't read that from their own
+	// copies of the manifests, because one of those may be damaged.
+	BuildCaches []digest.Digest `level:"5"`
+	Statements  []digest.Digest `level:"5"`
 }
 
 // Level returns the command level that every node must support before this command can be used. See LevelOf.
 func (cmd Finalize) Level() int { return max(cmd.To, FirstFinalizedLevel) }
 
-func (Finalize) apply(c *change) (Result, error) {
+func (cmd Finalize) apply(c *change) (Result, error) {
+	if storedLevel(c.tx) < UntaggedLevel && cmd.To >= UntaggedLevel {
+		c.storeRoles(cmd)
+	}
+
 	// The level itself is stored by recordLevel, as for any other command.
 	c.del(tableSettings, []byte(SettingFinalizeHour))
 	return Done{}, nil

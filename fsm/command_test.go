@@ -106,6 +106,7 @@ func exampleCommands() []Command {
 		ConfirmObject{Key: "k", Began: 1},
 		EditProvider{Name: "p", Body: []byte("{}"), Expected: 3, OnlyGroups: []string{"dev"}},
 		LogOutUser{Name: "alice"},
+		WakeUntagged{Repo: "a", UsedBefore: 1},
 		RecordLoginGroups{User: "alice", Groups: "dev ops"},
 		RecordRobotUses{Uses: []RobotUse{{Name: "a", Generation: 3, At: 1e12}}},
 		ChangeGroup{Group: "g", Members: []string{"a"}, Remove: true},

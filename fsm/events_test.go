@@ -48,7 +48,7 @@ func checkEvents(t *testing.T, s *Machine) {
 		t.Fatal(err)
 	}
 	for _, name := range names {
-		all, _, _ := s.Tags(name, "", 1000)
+		all, _, _ := s.Tags(name, "", MaxEvents)
 		want := tags{}
 		for _, tag := range all {
 			want[tag], _ = s.ResolveTag(name, tag)

@@ -36,6 +36,7 @@ func (s *State) CheckContext(ctx context.Context, progress func(done, total int6
 			c.blobs,
 			c.linkCounts,
 			c.leases,
+			c.untagged,
 			c.leaks,
 			c.records,
 			c.policies,
@@ -508,7 +509,48 @@ func (c *checker) leases() error {
 	return nil
 }
 
-// leaks checks that each item has a reference or a lease. Garbage collection would never find an item that has neither.
+// untagged checks the records of untagged images against their manifests and indexes.
+func (c *checker) untagged() error {
+	dormant := 0
+
+	err := c.each(tableUntagged, func(repo repoID, k string, v []byte) error {
+		var rec untaggedRecord
+		if err := decode(v, &rec); err != nil {
+			return err
+		}
+
+		it := manifestItem(repo, hash(k))
+		if !exists(c.tx, it) || !c.has(tableUntaggedOrder, rec.orderKey(it)) {
+			return errors.New("the untagged image is missing, or the index of untagged images lacks it")
+		}
+
+		if rec.IsDormant {
+			dormant++
+		}
+		isListed := rec.IsDormant && c.has(tableDormant, rec.dormantKey(it))
+		if (rec.IsDormant || isDormant(c.tx, it)) && !isListed {
+			return errors.New("the index of dormant images lacks this image, so it would never be removed")
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	records := c.checkedKeyCount(tableUntagged)
+	byTime := c.checkedKeyCount(tableUntaggedOrder)
+	listedAsDormant := c.checkedKeyCount(tableDormant)
+
+	if byTime != records || listedAsDormant != dormant {
+		return fmt.Errorf("the state's indexes don't match its untagged images: %d by time, expected %d; %d dormant, "+
+			"expected %d", byTime, records, listedAsDormant, dormant)
+	}
+
+	return nil
+}
+
+// leaks checks that each item has a reference or a lease, is dormant, or rests on its subject. Garbage collection would
+// never find any other item.
 func (c *checker) leaks() error {
 	tables := map[byte][]byte{kindLink: tableLinks, kindManifest: tableManifests, kindTag: tableTags}
 
@@ -543,7 +585,19 @@ func (c *checker) needsLease(it item) bool {
 		return it.kind != kindLink
 	}
 
-	return it.kind != kindTag && !isReferenced(c.tx, it)
+	return it.kind != kindTag && !isReferenced(c.tx, it) && !isDormant(c.tx, it) && !c.hasSubject(it)
+}
+
+// hasSubject reports whether an item is an attachment that gets a lease when its subject is removed.
+func (c *checker) hasSubject(it item) bool {
+	if it.kind != kindManifest || storedLevel(c.tx) < UntaggedLevel {
+		return false
+	}
+
+	// The manifests step has already reported a damaged record.
+	manifest, _, _ := read[manifestRecord](c.tx, tableManifests, it.repo.key(it.name))
+	isStoredIn := func(location repoID) bool { return exists(c.tx, manifestItem(location, manifest.Subject)) }
+	return isAttachment(manifest) && (isStoredIn(it.repo) || isStoredIn(it.repo.trash()))
 }
 
 // records compares the stored counts of the registry and of each repository with what the earlier steps have counted.

@@ -48,6 +48,15 @@ var (
 	// tablePulls maps (repo, digest) to the time and the cluster hour at which a manifest was last pulled.
 	tablePulls = []byte("pulls")
 
+	// tableUntagged maps (repo, digest) to an untaggedRecord.
+	tableUntagged = []byte("untagged")
+	// tableUntaggedOrder indexes those records, newest first. Its keys are (repo, inverted cluster hour, inverted log
+	// index, digest).
+	tableUntaggedOrder = []byte("untaggedOrder")
+	// tableDormant indexes the images that the keep-untagged rule keeps without a lease. Its keys are (repo, cluster hour
+	// of the last use, digest).
+	tableDormant = []byte("dormant")
+
 	// tableBlobs maps a digest to a blobRecord.
 	tableBlobs = []byte("blobs")
 	// tableObjects maps a digest to the objectRecord of its object in the registry's S3 bucket.
@@ -107,7 +116,8 @@ var (
 	// from these tables. Its entries in tableLeases remain until they expire.
 	repoTables = [][]byte{
 		tableManifests, tableBodies, tableTags, tableMoves, tableTagged, tableHistory, tablePulls, tableLinks,
-		tableNeeds, tableReferrers, tableOrphaned, tableKinds, tableUnwanted,
+		tableNeeds, tableReferrers, tableOrphaned, tableKinds, tableUnwanted, tableUntagged, tableUntaggedOrder,
+		tableDormant,
 	}
 	// sharedTables are the tables that aren't in repoTables.
 	sharedTables = [][]byte{

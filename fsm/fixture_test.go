@@ -229,9 +229,23 @@ func passHours(t *testing.T, s *Machine, hours int) {
 		hour, err := s.Hour()
 		succeed(t, err)
 		finishSweep(t, s, Sweep{Hour: hour + 1})
+		wake(t, s, "", WakeExpiring)
 	}
 
 	checkConsistent(t, s)
+}
+
+// wake applies the commands of State.DueWakings.
+func wake(t *testing.T, s *Machine, repo oci.Repo, waking Waking) {
+	for cmd, err := range s.DueWakings(repo, waking) {
+		succeed(t, err)
+		must(t, s, cmd)
+	}
+}
+
+// expireUntagged sets the rule under which untagged images stay only for the undo period.
+func expireUntagged(t *testing.T, s *Machine) {
+	must(t, s, setPolicy(Policy{Pattern: "**", KeepUntagged: MinKeepUntagged}))
 }
 
 // finishSweep runs a garbage collection sweep to its end. It uses tiny batches, so that even a small test needs

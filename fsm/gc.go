@@ -11,7 +11,8 @@ import (
 )
 
 // A blob or a manifest stays in a repository as long as a tag or another manifest references it. After that, it stays
-// until its lease expires, and then a Sweep removes it. DESIGN.md explains the rules.
+// until its lease expires, and then a Sweep removes it, unless the keep-untagged rule applies; see gc_untagged.go.
+// DESIGN.md explains the rules.
 
 // These are the kinds of items that can have a lease.
 const (
@@ -210,7 +211,7 @@ type Sweep struct {
 	// Hour is the current cluster hour. Passing the next hour advances the cluster to it.
 	Hour uint32
 	// Before is a log index. If it isn't 0, the sweep ends all leases that were granted before that index, even if they
-	// haven't expired. Pinned manifests stay.
+	// haven't expired. Pinned manifests stay, and so do those that the keep-untagged rule keeps beyond the undo period.
 	Before uint64
 	// Repo, unless it is empty, limits the sweep to the repositories with this name, including deleted ones.
 	Repo oci.Repo
@@ -218,6 +219,8 @@ type Sweep struct {
 	Trash bool
 	// Revoked limits the sweep to the items whose leases a purge has revoked.
 	Revoked bool
+	// Untagged makes a sweep with Before ignore the keep-untagged rule. Wake the dormant images first.
+	Untagged bool `level:"5"`
 }
 
 // SweepResult reports what a Sweep has removed.
@@ -278,6 +281,8 @@ const (
 	sweepHourly sweepMode = iota
 	// sweepNow is used by `pier storage gc --now`. It doesn't spare the manifests of a recently restored repository.
 	sweepNow
+	// sweepUntagged also ignores the keep-untagged rule.
+	sweepUntagged
 	// sweepPurge also revokes the leases of everything that only the removed item referenced.
 	sweepPurge
 )
@@ -286,6 +291,8 @@ func (s Sweep) modeFor(tx *bolt.Tx, it item) sweepMode {
 	switch {
 	case s.Trash || isRevoked(tx, it):
 		return sweepPurge
+	case s.Before != 0 && s.Untagged:
+		return sweepUntagged
 	case s.Before != 0:
 		return sweepNow
 	default:
@@ -382,7 +389,10 @@ func (c *change) expireManifest(it item, mode sweepMode) (cost int, gone bool) {
 	}
 
 	if !it.repo.isTrash() {
-		if isReferenced(c.tx, it) {
+		if isReferenced(c.tx, it) || c.keepByRule(it, mode) {
+			return 1, false
+		}
+		if mode != sweepPurge && c.restsOnSubject(it, manifest) {
 			return 1, false
 		}
 		if c.getsNewLease(repo, manifest, mode) {
@@ -431,8 +441,13 @@ func (c *change) release(repo repoID, references []hash) {
 		}
 
 		for _, it := range []item{linkItem(repo, h), manifestItem(repo, h)} {
-			if exists(c.tx, it) && !isReferenced(c.tx, it) {
-				c.leaseAfterUse(it, uploadLease)
+			if !exists(c.tx, it) || isReferenced(c.tx, it) {
+				continue
+			}
+
+			c.leaseAfterUse(it, uploadLease)
+			if it.kind == kindManifest && !c.has(tableUntagged, repo.key(it.name)) {
+				c.noteUntagged(it, IndexRemoved, "")
 			}
 		}
 	}
@@ -476,6 +491,37 @@ func (s *State) GCStats() (GCStats, error) {
 		stats, _, err := read[GCStats](tx, tableMeta, keyCollection)
 		return stats, err
 	})
+}
+
+// SweepRemoves reports whether a routine sweep in the given cluster hour would remove anything, rather than only end
+// leases. It fails only if the state can't be read.
+func (s *State) SweepRemoves(hour uint32) (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		r := newRemovals(tx, 0)
+		r.hour = hour
+
+		cursor := tx.Bucket(tableDue).Cursor()
+		for k, _ := cursor.First(); k != nil && expiryHour(k) <= hour; k, _ = cursor.Next() {
+			if !r.outlastsLease(parseItem(k[leaseBytes:])) {
+				return true, r.err
+			}
+		}
+		return false, r.err
+	})
+}
+
+// outlastsLease reports whether a routine sweep keeps an item whose lease has ended. In doubt, it returns false.
+func (c *change) outlastsLease(it item) bool {
+	switch {
+	case it.repo.isTrash() || isRevoked(c.tx, it):
+		return false
+	case isReferenced(c.tx, it) || c.hour < c.protectionOf(it).until:
+		return true
+	}
+
+	var manifest manifestRecord
+	isManifest := it.kind == kindManifest && c.getRecord(tableManifests, it.repo.key(it.name), &manifest)
+	return isManifest && c.getsNewLease(it.repo, manifest, sweepHourly)
 }
 
 // IsSweepDue reports whether garbage collection has work to do: a lease has expired, and no backup is running. It fails

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	bolt "go.etcd.io/bbolt"
+	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
 )
@@ -31,23 +31,48 @@ type SweepBatch struct {
 	Size int
 	// From is the Next of the previous batch, or empty for the first batch.
 	From []byte
-
-	spared map[repoID]bool // see SweepExcept
 }
 
-// SweepExcept is a SweepBatch that leaves some repositories alone. It has the same result and errors.
+// SweepExcept is a SweepBatch that leaves some repositories, manifests and blobs alone. It has the same result and
+// errors.
 type SweepExcept struct {
 	Batch  SweepBatch
 	Except []oci.Repo
+	// Content stays together with what it references, in its repository and in the trash. Its deleted tags don't.
+	Content []RepoContent `level:"5"`
+}
+
+// RepoContent names manifests and blobs in a repository.
+type RepoContent struct {
+	Repo    oci.Repo
+	Digests []digest.Digest
 }
 
 func (cmd SweepExcept) apply(c *change) (Result, error) {
-	cmd.Batch.spared = make(map[repoID]bool)
+	c.spared = make(sparedItems)
+	defer func() { c.spared = nil }()
+
 	for _, name := range cmd.Except {
-		cmd.Batch.spared[findRepo(c.tx, name)] = true
+		c.spared[item{repo: findRepo(c.tx, name)}] = true
+	}
+
+	for _, content := range cmd.Content {
+		repo := findRepo(c.tx, content.Repo)
+		for _, d := range content.Digests {
+			c.spared[manifestItem(repo, hashOf(d))] = true
+			c.spared[linkItem(repo, hashOf(d))] = true
+		}
 	}
 
 	return cmd.Batch.apply(c)
+}
+
+// sparedItems is what a SweepExcept leaves alone. An item without a kind stands for its whole repository.
+type sparedItems map[item]bool
+
+func (s sparedItems) has(it item) bool {
+	it.repo = it.repo.live()
+	return s[it] || s[item{repo: it.repo}]
 }
 
 // SweepBatchResult reports what a SweepBatch has removed.
@@ -226,7 +251,7 @@ func (cmd SweepBatch) list(c *change, repos map[repoID]bool) (candidates []sweep
 			}
 			readsLeft--
 
-			if len(lease) == 0 || cmd.spared[it.repo.live()] || !cmd.Sweep.selects(it, lease, c.hour, repos) {
+			if len(lease) == 0 || c.spared.has(it) || !cmd.Sweep.selects(it, lease, c.hour, repos) {
 				continue
 			}
 
@@ -269,36 +294,4 @@ func parseLeased(stage byte, k, v []byte) (it item, lease []byte) {
 	default:
 		return parseItem(k), v
 	}
-}
-
-// PositionAfterManifests returns the From at which a forced sweep of one repository has passed that repository's
-// manifests. The sweep then finds the deleted tags, and after them the unreferenced blobs. Unless its Trash option is
-// set, it leaves the tags' images alone. PositionAfterManifests returns ErrNameUnknown if there is no such repository.
-func (s *State) PositionAfterManifests(name oci.Repo) ([]byte, error) {
-	return query(s, func(tx *bolt.Tx) ([]byte, error) {
-		repo := findRepo(tx, name)
-		if repo == 0 {
-			return nil, nameUnknown(name)
-		}
-		return sweepPosition(stageLeases, deletedTagItem(repo, "").key()), nil
-	})
-}
-
-// BatchOfDeletedTags returns a batch that removes up to limit tags from a repository's trash, and leaves their images
-// alone. Its Size is 0 if there are none. BatchOfDeletedTags fails only if the state can't be read.
-//
-// A batch has no end position, so only its Size stops it. If another command removes one of the tags first, the batch
-// can reach a blob that has been unreferenced since before the last of them was deleted.
-func (s *State) BatchOfDeletedTags(name oci.Repo, limit int) (SweepBatch, error) {
-	return query(s, func(tx *bolt.Tx) (SweepBatch, error) {
-		tags := deletedTagItem(findRepo(tx, name), "").key()
-		batch := SweepBatch{Sweep: Sweep{Repo: name}, From: sweepPosition(stageLeases, tags)}
-
-		cursor := tx.Bucket(tableLeases).Cursor()
-		for k, lease := cursor.Seek(tags); bytes.HasPrefix(k, tags) && batch.Size < limit; k, lease = cursor.Next() {
-			batch.Sweep.Before = max(batch.Sweep.Before, grantIndex(lease)+1)
-			batch.Size++
-		}
-		return batch, nil
-	})
 }

@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"iter"
-	"slices"
 
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
@@ -20,10 +19,12 @@ type Leased struct {
 	Digest digest.Digest
 	// IsInTrash reports whether emptying the trash removes the manifest, because it is there, or one of its tags is.
 	IsInTrash bool
-	// IsSubstitute reports that the manifest wasn't deleted: a purge has pointed a deleted tag back at it.
-	IsSubstitute bool
 	// StaysWithSubject reports that the manifest is a referrer which only emptying the trash removes.
 	StaysWithSubject bool
+	// KeptUntil is the cluster hour until which the keep-untagged rule keeps the manifest from routine sweeps, or 0.
+	KeptUntil uint32
+	// IsKeptByRule reports whether that rule also keeps the manifest from forced sweeps.
+	IsKeptByRule bool
 
 	Contents
 }
@@ -43,22 +44,25 @@ type Part struct {
 	// IsPulled reports whether a pull protects the manifest beyond the next cluster hour.
 	IsPulled bool
 	// LeasedUntil is the cluster hour in which the manifest's own lease ends, or 0. Deleting or moving one of its tags
-	// grants a lease for as long as that change can be undone.
+	// grants a lease for as long as that change can be undone, and the keep-untagged rule counts like a lease.
 	LeasedUntil uint32
+	// IsKeptByRule is like Leased.IsKeptByRule.
+	IsKeptByRule bool
 }
 
 // ExpiringBuilds iterates over the indexes whose leases end by the given cluster hour, apart from those that a purge is
-// removing. It yields an error only if the state can't be read.
+// removing or that the keep-untagged rule keeps. It yields an error only if the state can't be read.
 func (s *State) ExpiringBuilds(hour uint32) iter.Seq2[Leased, error] {
 	itemOf := func(k []byte) (item, bool) { return parseItem(k[leaseBytes:]), expiryHour(k) <= hour }
 
 	return s.leased(tableDue, func(*bolt.Tx) []byte { return nil }, itemOf, func(it item, found Leased) bool {
-		return !it.repo.isTrash() && len(found.Parts) > 0
+		return !it.repo.isTrash() && len(found.Parts) > 0 && found.KeptUntil <= hour
 	})
 }
 
-// Collectable iterates over the manifests of a repository and its trash that a forced sweep would remove first. Their
-// parts follow in later rounds. The iterator yields an error only if the state can't be read.
+// Collectable iterates over the manifests of a repository and its trash that a forced sweep would remove first, if
+// it ignores the keep-untagged rule. Their parts follow in later rounds, and dormant images are left out. The iterator
+// yields an error only if the state can't be read.
 func (s *State) Collectable(name oci.Repo) iter.Seq2[Leased, error] {
 	itemOf := func(k []byte) (item, bool) { return parseItem(k), true }
 	all := func(item, Leased) bool { return true }
@@ -118,8 +122,8 @@ func (s *State) leased(
 	})
 }
 
-// Leased describes the manifest d. The result is empty unless Collectable would yield it. Leased fails only if the
-// state can't be read.
+// Leased describes the manifest d. The result is empty unless it is dormant, or Collectable would yield it. Leased
+// fails only if the state can't be read.
 func (s *State) Leased(name oci.Repo, d digest.Digest) (Leased, error) {
 	return query(s, func(tx *bolt.Tx) (Leased, error) {
 		it := manifestItem(findRepo(tx, name), hashOf(d))
@@ -154,32 +158,22 @@ func readLeased(tx *bolt.Tx, it item) (Leased, error) {
 		return Leased{}, r.err
 	}
 
-	isDeleted := exists(tx, manifestItem(live.repo.trash(), h))
-	deletedTags := keysBelow[oci.Tag](tx, tableTagged, live.repo.trash().key(it.name), maxParents)
-	isInTrash := isDeleted || len(deletedTags) > 0
+	isInTrash := exists(tx, manifestItem(live.repo.trash(), h)) || hasTag(tx, live.repo.trash(), h)
 	stays := !it.repo.isTrash() && r.staysWithSubject(live.repo, manifest)
 	if stays && !isInTrash {
 		return Leased{}, r.err
 	}
 
-	wasDeletedHere := func(tag oci.Tag) bool { return r.wasDeletedAt(tag, h) }
+	protection := r.protectionOf(it)
 	return Leased{
 		Repo:             repo.Name,
 		Digest:           h.digest(),
 		IsInTrash:        isInTrash,
-		IsSubstitute:     isInTrash && !isDeleted && !slices.ContainsFunc(deletedTags, wasDeletedHere),
 		StaysWithSubject: stays,
+		KeptUntil:        protection.until,
+		IsKeptByRule:     protection.beyondUndo,
 		Contents:         r.contentsOf(manifest),
 	}, r.err
-}
-
-// wasDeletedAt reports whether the recent history of a tag shows that it pointed at h when it was last deleted.
-func (r *removals) wasDeletedAt(tag oci.Tag, h hash) bool {
-	moves, err := readHistory(r.tx, r.id, tag, recentMoves)
-	r.noteError(err)
-
-	deletion := slices.IndexFunc(moves, func(m move) bool { return m.Digest == "" })
-	return deletion >= 0 && deletion+1 < len(moves) && moves[deletion+1].Digest == h
 }
 
 // ContentsOf returns the contents of the manifest d. It fails only if the state can't be read.
@@ -233,14 +227,18 @@ func (s *State) PartOf(name oci.Repo, d digest.Digest) (Part, error) {
 
 func (r *removals) part(h hash) Part {
 	it := manifestItem(r.id, h)
+	protection := r.protectionOf(it)
+
 	part := Part{
-		Digest:   h.digest(),
-		IsNamed:  hasTag(r.tx, r.id, h) || isPinned(r.tx, it),
-		IsPulled: r.pulledUntil(it) > r.hour+1,
+		Digest:       h.digest(),
+		IsNamed:      hasTag(r.tx, r.id, h) || isPinned(r.tx, it),
+		IsPulled:     r.pulledUntil(it) > r.hour+1,
+		LeasedUntil:  protection.until,
+		IsKeptByRule: protection.beyondUndo,
 	}
 
 	if lease := leaseOf(r.tx, it); lease != nil {
-		part.LeasedUntil = expiryHour(lease)
+		part.LeasedUntil = max(part.LeasedUntil, expiryHour(lease))
 	}
 	return part
 }
@@ -254,7 +252,7 @@ func (r *removals) manifest(h hash) manifestRecord {
 
 // entriesOf returns what a manifest references if it is an index, and nothing otherwise.
 func entriesOf(manifest manifestRecord) []hash {
-	if manifest.MediaType != oci.TypeOCIIndex && manifest.MediaType != oci.TypeDockerList {
+	if !isIndex(manifest) {
 		return nil
 	}
 	return manifest.Needs

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -13,15 +14,20 @@ import (
 	"pier/internal/oci"
 )
 
-// hourTime estimates the wall-clock time of a cluster hour, assuming that the cluster keeps running until then.
+// hourTime estimates the wall-clock time of a cluster hour, assuming that the cluster keeps running until then. It
+// returns the zero time from foreverHour on.
 func hourTime(tx *bolt.Tx, hour uint32) time.Time {
+	if hour >= foreverHour {
+		return time.Time{}
+	}
+
 	hoursLeft := int64(hour) - int64(readNumber(tx, keyHour))
 	return time.Now().Add(time.Duration(hoursLeft) * time.Hour)
 }
 
 // KeptUntil estimates the earliest time at which garbage collection may remove an unreferenced or deleted manifest. It
-// returns the zero time if the manifest is pinned or still referenced, and ErrManifestUnknown if it is neither in the
-// repository nor in its trash.
+// returns the zero time if the manifest is pinned, referenced or kept forever, and ErrManifestUnknown if it is neither
+// in the repository nor in its trash.
 func (s *State) KeptUntil(name oci.Repo, d digest.Digest) (time.Time, error) {
 	return query(s, func(tx *bolt.Tx) (time.Time, error) {
 		repo := findRepo(tx, name)
@@ -31,7 +37,10 @@ func (s *State) KeptUntil(name oci.Repo, d digest.Digest) (time.Time, error) {
 			if isReferenced(tx, live) {
 				return time.Time{}, nil
 			}
-			return leaseEnd(tx, live), nil
+
+			r := newRemovals(tx, repo)
+			hour := max(r.hourOf(live), r.hour)
+			return hourTime(tx, hour), r.err
 		}
 
 		if trashed := manifestItem(repo.trash(), h); exists(tx, trashed) {
@@ -56,7 +65,10 @@ func leaseEnd(tx *bolt.Tx, it item) time.Time {
 // clients use the blobs before then.
 type Reclaimable struct {
 	Repo oci.Repo
+	// When is zero if the blobs stay until somebody deletes their images, or changes the keep-untagged rule.
 	When time.Time
+	// Untagged reports that the blobs belong to images that the keep-untagged rule keeps from forced sweeps.
+	Untagged bool
 	// Bytes is the size of the blobs that leave the registry, which frees their space.
 	Bytes int64
 	// Shared is the size in bytes of the blobs that remain in other repositories.
@@ -131,10 +143,16 @@ type repoForecast struct {
 	basis forecastBasis
 	index uint64 // log index of the state from which the forecast was computed
 
-	exclusive []blobFingerprint // the blobs that no other repository has
-	bytes     map[uint32]int64  // their total size, by the cluster hour of their removal
-	// shared holds the removal hours of the other blobs. Each query checks again who else has them.
-	shared map[hash]uint32
+	exclusive []blobFingerprint     // the blobs that no other repository has
+	bytes     map[blobRemoval]int64 // their total size
+	// shared holds the other blobs. Each query checks again who else has them.
+	shared map[hash]blobRemoval
+}
+
+// blobRemoval says when a blob will leave a repository, and whether the keep-untagged rule holds it until then.
+type blobRemoval struct {
+	hour     uint32
+	untagged bool
 }
 
 // memory estimates the size of the forecast in bytes.
@@ -144,37 +162,50 @@ func (f *repoForecast) memory() int {
 
 // forecastOf returns the forecast of a repository, from the cache if possible.
 func (s *State) forecastOf(r *removals) (*repoForecast, error) {
-	basis := forecastBasis{file: r.tx.DB(), hour: r.hour, undo: r.undoOf(r.id)}
+	repo := r.repo(r.id)
+	policy := r.policyOf(repo.Name)
+	basis := forecastBasis{
+		file:         r.tx.DB(),
+		hour:         r.hour,
+		undo:         policy.undo(),
+		keepUntagged: policy.KeepUntagged,
+		isMirrored:   hasUpstream(r.tx, repo.Upstream),
+	}
+
 	index := readNumber(r.tx, keyApplied)
 	if cached := s.applier.forecasts.get(r.id, basis, index); cached != nil {
 		return cached, r.err
 	}
 
 	hourOf := r.hourOf
-	if r.repo(r.id).Deleted != 0 {
+	mayBeHeld := repo.Deleted == 0 && hasPrefix(r.tx, tableUntagged, r.id.key())
+	if repo.Deleted != 0 {
 		expiry := r.expiry(deletedRepoItem(r.id))
 		hourOf = func(item) uint32 { return expiry }
 	}
 
-	f := &repoForecast{basis: basis, index: index, bytes: make(map[uint32]int64), shared: make(map[hash]uint32)}
+	f := &repoForecast{basis: basis, index: index, bytes: make(map[blobRemoval]int64), shared: make(map[hash]blobRemoval)}
 	cursor := r.tx.Bucket(tableLinks).Cursor()
 
 	for k, _ := cursor.Seek(r.id.key()); k != nil && leadingRepo(k).live() == r.id; k, _ = cursor.Next() {
 		h := hash(k[repoBytes:])
-		hour := max(hourOf(linkItem(leadingRepo(k), h)), r.hour)
+		it := linkItem(leadingRepo(k), h)
+
+		hour := max(hourOf(it), r.hour)
 		if hour == neverRemoved {
 			continue
 		}
+		when := blobRemoval{hour: min(hour, foreverHour), untagged: mayBeHeld && r.isHeldByRule(it)}
 
 		var blob blobRecord
 		r.getRecord(tableBlobs, []byte(h), &blob)
 		if blob.Links > 1 {
-			f.shared[h] = hour
+			f.shared[h] = when
 			continue
 		}
 
 		f.exclusive = append(f.exclusive, h.fingerprint())
-		f.bytes[hour] += blob.Size
+		f.bytes[when] += blob.Size
 	}
 	if r.err != nil {
 		return nil, r.err
@@ -192,7 +223,7 @@ type forecastSum struct {
 
 type removalSlot struct {
 	repo oci.Repo
-	hour uint32
+	blobRemoval
 }
 
 // sharedRemoval says how many repositories will lose a blob, and which of them is the last.
@@ -209,42 +240,48 @@ func (s forecastSum) add(slot removalSlot, freed, shared int64) {
 }
 
 func (s forecastSum) addRepo(name oci.Repo, f *repoForecast) {
-	for hour, size := range f.bytes {
-		s.add(removalSlot{repo: name, hour: hour}, size, 0)
+	for when, size := range f.bytes {
+		s.add(removalSlot{repo: name, blobRemoval: when}, size, 0)
 	}
 
-	for h, hour := range f.shared {
-		removal := s.shared[h]
-		removal.links++
-		if hour >= removal.last.hour {
-			removal.last = removalSlot{repo: name, hour: hour}
+	for h, when := range f.shared {
+		shared := s.shared[h]
+		shared.links++
+
+		isHeld := when.untagged || shared.last.untagged
+		if when.hour >= shared.last.hour {
+			shared.last = removalSlot{repo: name, blobRemoval: when}
 		}
-		s.shared[h] = removal
+		shared.last.untagged = isHeld
+		s.shared[h] = shared
 	}
 }
 
 // list decides which shared blobs will be freed, and returns the amounts, earliest first.
 func (s forecastSum) list(tx *bolt.Tx) ([]Reclaimable, error) {
-	for h, removal := range s.shared {
+	for h, shared := range s.shared {
 		blob, _, err := read[blobRecord](tx, tableBlobs, []byte(h))
 		if err != nil {
 			return nil, err
 		}
 
-		if removal.links == blob.Links {
-			s.add(removal.last, blob.Size, 0)
+		if shared.links == blob.Links {
+			s.add(shared.last, blob.Size, 0)
 		} else {
-			s.add(removal.last, 0, blob.Size)
+			s.add(shared.last, 0, blob.Size)
 		}
 	}
 
+	byHour := func(a, b removalSlot) int { return cmp.Compare(a.hour, b.hour) }
+
 	var list []Reclaimable
-	for slot, amount := range s.amounts {
+	for _, slot := range slices.SortedFunc(maps.Keys(s.amounts), byHour) {
+		amount := s.amounts[slot]
 		amount.Repo = slot.repo
 		amount.When = hourTime(tx, slot.hour)
+		amount.Untagged = slot.untagged
 		list = append(list, amount)
 	}
 
-	slices.SortFunc(list, func(a, b Reclaimable) int { return a.When.Compare(b.When) })
 	return list, nil
 }

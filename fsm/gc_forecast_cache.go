@@ -34,7 +34,8 @@ type forecastChanges struct {
 // those that are named here.
 func (f *forecastChanges) noteWrite(table, k []byte) {
 	switch string(table) {
-	case string(tableLinks), string(tableLeases), string(tableManifests), string(tableTagged), string(tablePulls):
+	case string(tableLinks), string(tableLeases), string(tableManifests), string(tableTagged), string(tablePulls),
+		string(tableUntagged):
 		repo := leadingRepo(k).live()
 		if len(f.repos) == 0 || f.repos[len(f.repos)-1] != repo {
 			f.repos = append(f.repos, repo)
@@ -44,8 +45,9 @@ func (f *forecastChanges) noteWrite(table, k []byte) {
 
 // forecastBasis is what a forecast depends on besides the content of its repository.
 type forecastBasis struct {
-	file       *bolt.DB // changes when a snapshot is installed
-	hour, undo uint32
+	file                     *bolt.DB // changes when a snapshot is installed
+	hour, undo, keepUntagged uint32
+	isMirrored               bool
 }
 
 // forecastCache holds the latest forecast of each repository. Its zero value is empty, and it is safe for concurrent

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"math"
 
-	"github.com/vmihailenco/msgpack/v5"
 	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/oci"
@@ -24,6 +23,7 @@ type removals struct {
 	*change
 	id    repoID
 	known map[item]uint32 // the manifests that have been examined
+	held  map[item]bool   // the results of isHeldByRule for manifests
 	depth int
 }
 
@@ -36,11 +36,11 @@ func newRemovals(tx *bolt.Tx, repo repoID) *removals {
 		repos:  make(map[repoID]*openRepo),
 	}
 
-	return &removals{change: reader, id: repo, known: make(map[item]uint32)}
+	return &removals{change: reader, id: repo, known: make(map[item]uint32), held: make(map[item]bool)}
 }
 
 // hourOf returns when an existing blob or manifest will be removed. The result is revokedHour if a purge is removing
-// the item, and neverRemoved if the item stays.
+// the item, and neverRemoved if a tag or a pin keeps it. It is at least foreverHour if the item stays for any reason.
 func (r *removals) hourOf(it item) uint32 {
 	if it.kind == kindLink {
 		return r.lastExpiry(it)
@@ -74,6 +74,11 @@ func (r *removals) manifestHour(it item) uint32 {
 		return hour
 	}
 
+	hour = max(hour, r.protectionOf(it).until)
+	if isDormant(r.tx, it) {
+		hour = max(hour, r.hour+1+wakingLease) // The image is woken in the next hour at the earliest.
+	}
+
 	renewedUntil := r.sparedUntil(r.id)
 	if manifest := r.attachment(it); r.staysWithSubject(r.id, manifest) {
 		subjectHour := r.subjectHour(manifest.Subject)
@@ -81,7 +86,11 @@ func (r *removals) manifestHour(it item) uint32 {
 			return subjectHour
 		}
 
-		if !r.expiresAfter(it, manifest.Subject, subjectHour) {
+		switch {
+		case hour > subjectHour || r.expiresAfter(it, manifest.Subject, subjectHour):
+		case r.restsOnSubject(it, manifest):
+			hour = max(subjectHour+uploadLease, r.pulledUntil(it))
+		default:
 			renewedUntil = max(renewedUntil, subjectHour+1)
 		}
 	}
@@ -111,7 +120,7 @@ func (r *removals) expiry(it item) uint32 {
 
 	switch {
 	case lease == nil:
-		return r.hour
+		return max(r.hour, revokedHour+1)
 	case isPin(lease):
 		return neverRemoved
 	case expiryHour(lease) == revokedHour:
@@ -214,22 +223,58 @@ func (r *removals) subjectHour(h hash) uint32 {
 	return hour
 }
 
-// attachment returns a manifest's record. It skips the references, which can be thousands, if there is no subject.
+// attachment returns a manifest's record if it has a subject. Otherwise it doesn't decode the references, which can be
+// thousands.
 func (r *removals) attachment(it item) manifestRecord {
-	record := r.get(tableManifests, it.repo.key(it.name))
+	if r.subjectOf(it) == "" {
+		return manifestRecord{}
+	}
+	return r.manifest(hash(it.name))
+}
 
-	decoder := msgpack.GetDecoder()
-	defer msgpack.PutDecoder(decoder)
-	decoder.Reset(bytes.NewReader(record))
-
-	_, err := decoder.DecodeArrayLen()
-	r.noteError(err)
-
-	var m manifestRecord
-	r.noteError(decoder.DecodeMulti(&m.MediaType, &m.Size, &m.ImageSize, &m.Created, &m.Subject))
-	if m.Subject != "" {
-		r.noteError(decode(record, &m))
+// isHeldByRule reports whether an item belongs to an image that the keep-untagged rule keeps from forced sweeps. Call
+// it only if hourOf isn't neverRemoved.
+func (r *removals) isHeldByRule(it item) bool {
+	if it.repo.isTrash() || r.depth == maxRemovalDepth {
+		return false
+	}
+	if it.kind == kindLink {
+		return r.hasHeldOwner(it)
+	}
+	if isHeld, ok := r.held[it]; ok {
+		return isHeld
 	}
 
-	return m
+	r.held[it] = false // This ends a cycle.
+	r.depth++
+	r.held[it] = r.protectionOf(it).beyondUndo || r.hasHeldOwner(it)
+	r.depth--
+
+	return r.held[it]
+}
+
+// hasHeldOwner applies isHeldByRule to the manifests that reference an item, and to those that it is attached to.
+func (r *removals) hasHeldOwner(it item) bool {
+	isHeld := func(h hash) bool {
+		owner := manifestItem(r.id, h)
+		return exists(r.tx, owner) && r.isHeldByRule(owner)
+	}
+	keyPrefix := r.id.key(it.name)
+
+	parents := r.tx.Bucket(tableNeeds).Cursor()
+	for k, _ := parents.Seek(keyPrefix); bytes.HasPrefix(k, keyPrefix); k, _ = parents.Next() {
+		if isHeld(hash(k[len(keyPrefix)+createdBytes:])) {
+			return true
+		}
+	}
+	if it.kind != kindManifest {
+		return false
+	}
+
+	for _, tag := range keysBelow[oci.Tag](r.tx, tableTagged, keyPrefix, maxParents) {
+		if subject, ok := SubjectOfTag(tag); ok && isHeld(hashOf(subject)) {
+			return true
+		}
+	}
+	return isHeld(r.subjectOf(it))
 }

@@ -24,6 +24,10 @@ func openForSweeps(t *testing.T) *Machine {
 
 // sweepInBatches repeats a forced sweep until it removes nothing. Each batch reads at most readsPerRemoval keys.
 func sweepInBatches(t *testing.T, s *Machine, sweep Sweep) (freed int64, batches int) {
+	if sweep.Untagged {
+		wake(t, s, sweep.Repo, WakeAll)
+	}
+
 	for removed := 1; removed > 0; {
 		removed = 0
 		sweep.Before = s.AppliedIndex() + 1
@@ -44,7 +48,14 @@ func sweepInBatches(t *testing.T, s *Machine, sweep Sweep) (freed int64, batches
 }
 
 // forecastBytes returns how many bytes are going to be freed within the given number of hours.
-func forecastBytes(t *testing.T, s *Machine, repo oci.Repo, hours time.Duration) (sum int64) {
+func forecastBytes(t *testing.T, s *Machine, repo oci.Repo, hours time.Duration) int64 {
+	t.Helper()
+	return sumForecast(t, s, repo, func(amount Reclaimable) bool {
+		return !amount.When.IsZero() && time.Until(amount.When) <= hours*time.Hour
+	})
+}
+
+func sumForecast(t *testing.T, s *Machine, repo oci.Repo, include func(Reclaimable) bool) (sum int64) {
 	t.Helper()
 	amounts, err := s.ReclaimableBySweep(t.Context(), repo, nil)
 	if err != nil && !errors.Is(err, ErrNameUnknown) { // A random history may lack the repository.
@@ -52,7 +63,7 @@ func forecastBytes(t *testing.T, s *Machine, repo oci.Repo, hours time.Duration)
 	}
 
 	for _, amount := range amounts {
-		if time.Until(amount.When) <= hours*time.Hour {
+		if include(amount) {
 			sum += amount.Bytes
 		}
 	}
@@ -90,6 +101,7 @@ func changeImages(t *testing.T, s *Machine, h *history) {
 		DeleteTags{Repo: repo, Tags: []TagAt{{Tag: "t"}}}, DeleteManifest{Repo: repo, Digest: other},
 		RestoreManifest{Repo: repo, Digest: other, Tags: tags}, DeleteBlob{Repo: repo, Digest: blobDigest(n / 2)},
 		DeleteRepository{Repo: "b"}, RestoreRepository{Repo: "b", As: "b"}, firstBatch(Sweep{Hour: 1}),
+		setPolicy(Policy{Pattern: "a", KeepUntagged: one[uint32](h, MinKeepUntagged, 500, KeepForever)}),
 		MountBlob{Repo: "c", Digest: blobDigest(n)}, Purge{Repo: repo, Digest: other},
 	))
 }
@@ -104,11 +116,11 @@ func TestForecastEqualsWhatIsFreed(t *testing.T) {
 			changeImages(t, s, h)
 		}
 
-		for _, repo := range []oci.Repo{one(h, oci.Repo("a"), "b", ""), ""} {
-			want := forecastBytes(t, s, repo, allHours)
-			if freed, _ := sweepInBatches(t, s, Sweep{Repo: repo}); freed != want {
-				t.Errorf("seed %d, repository %q: the sweep freed %b bytes (one bit per blob), want the forecast %b",
-					seed, repo, freed, want)
+		for _, sweep := range []Sweep{{Repo: one(h, oci.Repo("a"), "b", "")}, {}, {Untagged: true}} {
+			want := sumForecast(t, s, sweep.Repo, func(amount Reclaimable) bool { return sweep.Untagged || !amount.Untagged })
+			if freed, _ := sweepInBatches(t, s, sweep); freed != want {
+				t.Errorf("seed %d, %+v: the sweep freed %b bytes (one bit per blob), want the forecast %b",
+					seed, sweep, freed, want)
 			}
 		}
 		_ = s.Close()
@@ -127,8 +139,8 @@ func TestForecastPredictsWhenSpaceIsFreed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if left := time.Until(why[0].Until).Round(time.Hour); left != 74*time.Hour {
-		t.Errorf("the attachment's layer is kept for another %v, want 74h (reasons: %+v)", left, why)
+	if left := time.Until(why[0].Until).Round(time.Hour); left != 73*time.Hour {
+		t.Errorf("the attachment's layer is kept for another %v, want 73h (reasons: %+v)", left, why)
 	}
 
 	var want []int64
@@ -154,6 +166,7 @@ func TestForecastIsCachedUntilARelevantChange(t *testing.T) {
 		return s.forecasts.forecasts[2]
 	}
 
+	expireUntagged(t, s)
 	push(t, s, "a", []int{0, 1}, "")
 	first := expect(3)
 
@@ -166,8 +179,12 @@ func TestForecastIsCachedUntilARelevantChange(t *testing.T) {
 	push(t, s, "b", []int{1}, "", "t")
 	expect(1)
 
+	must(t, s, setPolicy(Policy{Pattern: "a", KeepUntagged: KeepForever}))
+	expect(0)
+
 	leader := openForSweeps(t)
-	for range 6 {
+	expireUntagged(t, leader)
+	for range 8 {
 		push(t, leader, "a", []int{3}, "")
 	}
 	_, data := snapshotOf(t, leader)
@@ -180,6 +197,7 @@ func TestForecastIsCachedUntilARelevantChange(t *testing.T) {
 func TestSweepBatchCountScalesWithTheGarbage(t *testing.T) {
 	measure := func(images int) (small, large int) {
 		s := openForSweeps(t)
+		expireUntagged(t, s)
 		for i := range images {
 			push(t, s, "large", []int{10 + i}, "")
 		}

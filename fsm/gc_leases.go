@@ -38,6 +38,7 @@ func (cmd Renew) apply(c *change) (Result, error) {
 }
 
 // renew extends the lease of an unreferenced item if the item was pulled, or if less than half of its lease is left.
+// That includes a dormant manifest.
 func (c *change) renew(use Use) {
 	repo := findRepo(c.tx, use.Repo)
 
@@ -58,7 +59,7 @@ func (c *change) renew(use Use) {
 	}
 
 	pulledUnreferenced := use.Pull && !isReferenced(c.tx, it)
-	if pulledUnreferenced || endsSoon(c.tx, it, c.hour+hours/2) {
+	if pulledUnreferenced || endsSoon(c.tx, it, c.hour+hours/2) || isDormant(c.tx, it) {
 		c.lease(it, hours)
 	}
 }

@@ -14,10 +14,10 @@ import (
 // revokedHour is the expiry hour that marks a lease as revoked by a purge.
 const revokedHour = 0
 
-// revoke makes an item's lease expire immediately. It does nothing if the item doesn't exist, if it is pinned, or if
-// it is outside the trash and still referenced.
+// revoke makes an item's lease expire immediately. It does nothing if the item doesn't exist, if a pin, the
+// keep-untagged rule or a SweepExcept protects it, or if it is outside the trash and still referenced.
 func (c *change) revoke(it item) {
-	if !exists(c.tx, it) || isPinned(c.tx, it) {
+	if !exists(c.tx, it) || isPinned(c.tx, it) || c.protectionOf(it).beyondUndo || c.spared.has(it) {
 		return
 	}
 	if !it.repo.isTrash() && isReferenced(c.tx, it) {
@@ -58,8 +58,8 @@ func (c *change) revokeParts(repo repoID, h hash, manifest manifestRecord) {
 }
 
 // Purge permanently removes a manifest and its tags, even from the trash. The next sweeps remove the layers, manifests
-// and referrers that were only kept for this manifest. A tag that used to point at another image stays in the trash,
-// and can be restored to that image.
+// and referrers that were only kept for this manifest, whatever the keep-untagged rule says about its platforms. A tag
+// that used to point at another image stays in the trash, and can be restored to that image.
 //
 // Purge is refused with ErrHeld while a backup is running. It also fails whenever a forced DeleteManifest would, except
 // that the manifest may already be in the trash.
@@ -91,10 +91,56 @@ func (cmd Purge) apply(c *change) (Result, error) {
 	}
 
 	trashed := manifestItem(repo.trash(), h)
+
+	var manifest manifestRecord
+	c.getRecord(tableManifests, trashed.repo.key(trashed.name), &manifest)
+
 	c.endLease(trashed)
 	c.expireManifest(trashed, sweepPurge)
+	c.revokeKeptPlatforms(repo, manifest)
 
 	return Done{}, nil
+}
+
+// revokeKeptPlatforms revokes the leases of the platforms of a purged index that the rule keeps for the sake of their
+// own former tags. They contain what the purge is meant to remove.
+func (c *change) revokeKeptPlatforms(repo repoID, index manifestRecord) {
+	for _, h := range entriesOf(index) {
+		it := manifestItem(repo, h)
+		if isReferenced(c.tx, it) {
+			continue
+		}
+
+		if c.protectionOf(it).beyondUndo {
+			c.noteUntagged(it, IndexRemoved, "")
+			c.revoke(it)
+		}
+		if storedLevel(c.tx) >= UntaggedLevel && isRevoked(c.tx, it) {
+			c.uncoverContents(it)
+		}
+	}
+}
+
+// uncoverContents ends the rule for whatever only a nested index lists, so that it is removed along with that index.
+func (c *change) uncoverContents(index item) {
+	isSeen := make(map[hash]bool)
+
+	for queue := []item{index}; len(queue) > 0; queue = queue[1:] {
+		var manifest manifestRecord
+		c.getRecord(tableManifests, index.repo.key(queue[0].name), &manifest)
+
+		for _, h := range entriesOf(manifest) {
+			it := manifestItem(index.repo, h)
+			parents := keysBelow[string](c.tx, tableNeeds, it.repo.key(it.name), 2)
+			if isSeen[h] || len(parents) > 1 || hasTag(c.tx, it.repo, h) || hasParent(c.tx, it.repo.trash(), h) {
+				continue
+			}
+
+			isSeen[h] = true
+			c.forgetUntagged(it)
+			queue = append(queue, it)
+		}
+	}
 }
 
 // purgeTag handles a deleted tag whose manifest is being purged. It points the tag at its previous image, or removes

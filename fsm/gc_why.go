@@ -23,10 +23,12 @@ type Reason struct {
 	// Tags holds up to three tags of the last manifest in Path.
 	Tags []oci.Tag
 	// Until is when garbage collection will remove the item or, if something else keeps the item, the last manifest in
-	// Path. It is zero if that manifest has tags, or stays because it is attached to an image.
+	// Path. It is zero if that manifest has tags, is kept forever, or stays because it is attached to an image.
 	Until time.Time
 	// Pinned is set instead of Until if an import has pinned that manifest.
 	Pinned bool
+	// KeptByRule reports that the keep-untagged rule keeps that manifest, also from forced sweeps.
+	KeptByRule bool
 }
 
 // Why explains which tags and leases keep a blob or a manifest in the registry, with up to ten reasons per repository.
@@ -63,8 +65,16 @@ func reasonsIn(tx *bolt.Tx, name oci.Repo, d digest.Digest) ([]Reason, error) {
 		}
 
 		r := newRemovals(tx, repo)
-		for _, reason := range reasons(tx, name, it) {
+		all := reasons(tx, name, it)
+
+		// A platform that had a tag of its own can outlast its indexes.
+		if hasParent(tx, repo, h) && !hasTag(tx, repo, h) && !isPinned(tx, it) && r.protectionOf(it).beyondUndo {
+			all = append(all, Reason{Repo: name})
+		}
+
+		for _, reason := range all {
 			reason.Until = r.endOf(reason, it)
+			reason.KeptByRule = len(reason.Tags) == 0 && !reason.Pinned && r.protectionOf(reason.last(it)).beyondUndo
 			found = append(found, reason)
 		}
 		if r.err != nil {
@@ -75,6 +85,14 @@ func reasonsIn(tx *bolt.Tx, name oci.Repo, d digest.Digest) ([]Reason, error) {
 	return found, nil
 }
 
+// last returns the item at which a reason for keeping start ends.
+func (reason Reason) last(start item) item {
+	if len(reason.Path) == 0 {
+		return start
+	}
+	return manifestItem(start.repo, hashOf(reason.Path[len(reason.Path)-1]))
+}
+
 // endOf returns the Until of a reason why an item is kept.
 func (r *removals) endOf(reason Reason, it item) time.Time {
 	if len(reason.Tags) > 0 || reason.Pinned {
@@ -82,12 +100,8 @@ func (r *removals) endOf(reason Reason, it item) time.Time {
 	}
 
 	hour := r.hourOf(it)
-	if hour == neverRemoved && len(reason.Path) > 0 {
-		last := reason.Path[len(reason.Path)-1]
-		hour = r.hourOf(manifestItem(r.id, hashOf(last)))
-	}
-	if hour == neverRemoved {
-		return time.Time{}
+	if hour >= foreverHour {
+		hour = r.hourOf(reason.last(it))
 	}
 
 	return hourTime(r.tx, max(hour, r.hour))

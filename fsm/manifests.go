@@ -54,6 +54,7 @@ type manifestRecord struct {
 	// Partial is true for a mirrored manifest or a sparse index, whose references may be missing from the repository.
 	Partial bool
 	By      string
+	Role    role `level:"5"`
 }
 
 // PutManifest stores a manifest of up to 4 MiB and points tags at it. The repository must already have all blobs and
@@ -146,6 +147,7 @@ func (cmd PutManifest) store(c *change, o storeOptions) (PutManifestResult, erro
 	} else {
 		c.setOldTags(repo, h, cmd.Tags, cmd.Pushed)
 	}
+	c.noteStored(manifestItem(repo, h), cmd.Tags)
 	c.notePush(repo)
 
 	return PutManifestResult{Digest: cmd.Digest, Subject: parsed.Subject}, nil
@@ -283,6 +285,9 @@ func (c *change) putManifest(repo repoID, h hash, parsed oci.Parsed, body []byte
 			manifest.By = cmp.Or(c.by, SubjectAnonymous) + byCopy
 		}
 	}
+	if storedLevel(c.tx) >= UntaggedLevel {
+		manifest.Role = roleOf(parsed)
+	}
 	for _, d := range parsed.Needs {
 		manifest.Needs = append(manifest.Needs, hashOf(d))
 	}
@@ -398,6 +403,7 @@ func (c *change) removeManifest(repo repoID, h hash, manifest manifestRecord) {
 	c.del(tableBodies, k)
 	c.del(tablePulls, k)
 	c.endLease(manifestItem(repo, h))
+	c.forgetUntagged(manifestItem(repo, h))
 
 	c.repo(repo).Bytes -= manifest.Size
 	if repo.isTrash() {

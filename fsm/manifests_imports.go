@@ -10,7 +10,7 @@ import (
 )
 
 // ImportManifest stores a manifest that comes from another registry or from an archive. It works like PutManifest, with
-// the same result and errors, except for the two options.
+// the same result and errors, except for its options.
 type ImportManifest struct {
 	Put PutManifest
 	// Sparse accepts an index if the repository has at least one of its manifests, whatever the policy says.
@@ -18,18 +18,35 @@ type ImportManifest struct {
 	// Keep pins the manifest: garbage collection keeps it even without a tag, because deployments may refer to its
 	// digest. The manifest can still be deleted.
 	Keep bool
+
+	// Cause, unless it is 0, and FormerTag say how an image without tags became untagged at its source. They are ignored
+	// if the repository already has the manifest, because a push must not end the protection of an image.
+	Cause     Cause   `level:"5"`
+	FormerTag oci.Tag `level:"5"`
 }
 
 func (cmd ImportManifest) apply(c *change) (Result, error) {
+	if cmd.Cause > IndexRemoved {
+		return nil, ErrCommandInvalid
+	}
+	if _, err := oci.ParseTag(string(cmd.FormerTag)); err != nil && cmd.FormerTag != "" {
+		return nil, err
+	}
+
 	c.copying = true
+	isNew := !exists(c.tx, manifestItem(findRepo(c.tx, cmd.Put.Repo), hashOf(cmd.Put.Digest)))
 
 	result, err := cmd.Put.store(c, storeOptions{sparse: cmd.Sparse})
 	if err != nil {
 		return nil, err
 	}
 
+	it := manifestItem(findRepo(c.tx, cmd.Put.Repo), hashOf(cmd.Put.Digest))
 	if cmd.Keep {
-		c.pin(manifestItem(findRepo(c.tx, cmd.Put.Repo), hashOf(cmd.Put.Digest)))
+		c.pin(it)
+	}
+	if cmd.Cause != 0 && isNew && len(cmd.Put.Tags) == 0 {
+		c.noteUntagged(it, cmd.Cause, cmd.FormerTag)
 	}
 	return result, nil
 }
@@ -60,9 +77,9 @@ func (s *State) IsKept(name oci.Repo, d digest.Digest) (bool, error) {
 	})
 }
 
-// UntaggedImages examines up to limit manifests after the given digest, and returns those that have no tag, no subject
-// and no index that lists them. To continue, pass next as after, until next is empty. UntaggedImages fails only if the
-// state can't be read.
+// UntaggedImages examines up to limit manifests after the given digest, and returns those that have neither a tag nor a
+// subject. It leaves out those that an index lists, unless the keep-untagged rule covers them by themselves. To
+// continue, pass next as after, until next is empty. UntaggedImages fails only if the state can't be read.
 func (s *State) UntaggedImages(
 	name oci.Repo, after digest.Digest, limit int,
 ) (untagged []digest.Digest, next digest.Digest, err error) {
@@ -76,7 +93,15 @@ func (s *State) UntaggedImages(
 
 		for _, d := range all {
 			h := hashOf(d)
-			if hasTag(tx, repo, h) || hasParent(tx, repo, h) || isRevoked(tx, manifestItem(repo, h)) {
+			if hasTag(tx, repo, h) || isRevoked(tx, manifestItem(repo, h)) {
+				continue
+			}
+
+			rec, _, err := read[untaggedRecord](tx, tableUntagged, repo.key(string(h)))
+			if err != nil {
+				return err
+			}
+			if hasParent(tx, repo, h) && !rec.IsCovered {
 				continue
 			}
 

@@ -143,7 +143,7 @@ func indexesAmong(tx *bolt.Tx, repo repoID, keys []string) ([]Parent, error) {
 			return nil, err
 		}
 
-		if summary.MediaType == oci.TypeOCIIndex || summary.MediaType == oci.TypeDockerList {
+		if isIndex(summary) {
 			parents = append(parents, Parent{
 				Digest:         h.digest(),
 				HasAttachments: reader.hasAttachments(h),

@@ -276,12 +276,7 @@ func (r referrer) descriptor(d digest.Digest) oci.Descriptor {
 // staysWithSubject reports whether a manifest, such as a signature, must be kept because its subject hasn't been
 // removed.
 func (c *change) staysWithSubject(repo repoID, manifest manifestRecord) bool {
-	if manifest.Subject == "" {
-		return false
-	}
-
-	// If the manifest also lists its subject as a child, the two would keep each other alive forever.
-	if slices.Contains(manifest.Needs, manifest.Subject) {
+	if !isAttachment(manifest) {
 		return false
 	}
 
@@ -294,11 +289,55 @@ func (c *change) staysWithSubject(repo repoID, manifest manifestRecord) bool {
 	return !subjectWasRemoved
 }
 
+// maxRestingReferrers is how many referrers a subject may have for restsOnSubject. The removal of the subject has to
+// give each of them a lease.
+const maxRestingReferrers = 100
+
+// restsOnSubject reports whether an attachment needs no lease until its subject is removed. Otherwise sweeps would
+// renew the leases of the signatures of all kept images again and again. BuildKit's attestations keep their leases,
+// because LeftoverAttestations finds them that way.
+func (c *change) restsOnSubject(it item, manifest manifestRecord) bool {
+	if storedLevel(c.tx) < UntaggedLevel || !isAttachment(manifest) || !c.hasManifest(it.repo, manifest.Subject) {
+		return false
+	}
+	if c.has(tableKinds, artifactTypeKey(it.repo, manifest.Subject, oci.TypeBuildAttestation, hash(it.name))) {
+		return false
+	}
+
+	siblings := 0
+	for range referrersWithoutBuilds(c.tx, it.repo, manifest.Subject) {
+		if siblings++; siblings > maxRestingReferrers {
+			return false
+		}
+	}
+	return true
+}
+
+// leaseRestingReferrers gives leases to the attachments that have rested on a manifest that is gone.
+func (c *change) leaseRestingReferrers(repo repoID, subject hash) {
+	if storedLevel(c.tx) < UntaggedLevel {
+		return
+	}
+
+	// The referrers are listed first, because a write invalidates bbolt's cursors.
+	var resting []item
+	for h := range referrersWithoutBuilds(c.tx, repo, subject) {
+		if it := manifestItem(repo, h); leaseOf(c.tx, it) == nil && !isReferenced(c.tx, it) {
+			resting = append(resting, it)
+		}
+	}
+
+	for _, it := range resting {
+		c.leaseAfterUse(it, uploadLease)
+	}
+}
+
 // dropAttachments cleans up after the manifest h has been removed. It marks the manifest's referrers as orphaned, so
 // that their leases are no longer renewed, and removes the tags that are named after its digest, such as sha256-….sig.
 func (c *change) dropAttachments(repo repoID, h hash, mode sweepMode) {
 	if hasPrefix(c.tx, tableReferrers, repo.key(string(h))) {
 		c.put(tableOrphaned, repo.key(string(h)), nil)
+		c.leaseRestingReferrers(repo, h)
 	}
 
 	for _, suffix := range attachmentSuffixes {

@@ -4,6 +4,8 @@ import (
 	"math"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // Anyone who may pull can make a mirrored repository grow, so its content must not use up the quota for pushes. A push
@@ -90,6 +92,15 @@ func mirroredUsage(tx *bolt.Tx, policyKey string) int64 {
 
 func hasUpstream(tx *bolt.Tx, name string) bool {
 	return tx.Bucket(tableDocuments).Get(key(KindUpstream, name)) != nil
+}
+
+// IsMirrored reports whether a repository holds the content of an upstream that still exists. It fails only if the
+// state can't be read.
+func (s *State) IsMirrored(name oci.Repo) (bool, error) {
+	return query(s, func(tx *bolt.Tx) (bool, error) {
+		repo, err := repoOf(tx, findRepo(tx, name))
+		return hasUpstream(tx, repo.Upstream), err
+	})
 }
 
 // MirroredUsage returns how many bytes of a policy's usage belong to mirrored repositories, and so don't count against

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -50,6 +51,10 @@ type Policy struct {
 	// Generation is the log index of the policy's last change.
 	Generation uint64
 
+	// KeepUntagged is how many hours an image is kept after a push has replaced it, after it was pushed by digest, or
+	// after its last pull. It is never shorter than the undo period. Its default is KeepForever.
+	KeepUntagged uint32 `level:"5"`
+
 	// The remaining fields are newer than the encoding of this struct, so PutPolicy and its result don't carry them.
 	// EditPolicy changes them, and policyExtension stores them.
 
@@ -60,6 +65,33 @@ type Policy struct {
 	// Scan is newer still. EditScanPolicy changes it, and it is stored after the policyExtension.
 	Scan ScanPolicy `msgpack:"-"`
 }
+
+// These are the special values of Policy.KeepUntagged.
+const (
+	// KeepForever keeps untagged images until somebody deletes them.
+	KeepForever = math.MaxUint32
+	// MinKeepUntagged leaves only the undo period, so whatever skips that period removes untagged images at once.
+	MinKeepUntagged = 1
+	// maxKeepUntagged is the longest finite value, which is over a hundred years.
+	maxKeepUntagged = 1_000_000
+)
+
+// KeepsUntaggedForever reports whether the effective rules set no limit on how long untagged images are kept. They have
+// no effect below UntaggedLevel, or in a mirrored repository.
+func (p Policy) KeepsUntaggedForever() bool {
+	return p.KeepUntagged == 0 || p.KeepUntagged == KeepForever
+}
+
+// UntaggedHours returns how many hours the effective rules keep an untagged image, or KeepForever.
+func (p Policy) UntaggedHours() uint32 {
+	if p.KeepsUntaggedForever() {
+		return KeepForever
+	}
+	return max(p.KeepUntagged, cmp.Or(p.Undo, defaultUndo))
+}
+
+// keepUntagged is like undo, but for a finite keep-untagged rule.
+func (p Policy) keepUntagged() uint32 { return p.UntaggedHours() + 1 }
 
 // PolicyUse is a policy together with the number of bytes that count against its quota.
 type PolicyUse struct {
@@ -109,6 +141,9 @@ func (p Policy) Check() error {
 	if p.Quota < 0 || p.KeepLast < 0 || p.KeepVersions < 0 {
 		return ErrPolicyInvalid
 	}
+	if p.KeepUntagged > maxKeepUntagged && p.KeepUntagged != KeepForever {
+		return ErrPolicyInvalid
+	}
 
 	return nil
 }
@@ -142,6 +177,7 @@ func (p Policy) Sets(name string) bool {
 // isEmpty reports whether the policy sets no rules at all.
 func (p Policy) isEmpty() bool {
 	return p.Undo == 0 &&
+		p.KeepUntagged == 0 &&
 		len(p.Immutable) == 0 &&
 		p.Quota == 0 &&
 		!p.HasRetention() &&
@@ -154,6 +190,7 @@ func (p Policy) isEmpty() bool {
 // with returns a copy of p, overlaid with the rules that are set in other.
 func (p Policy) with(other Policy) Policy {
 	p.Undo = cmp.Or(other.Undo, p.Undo)
+	p.KeepUntagged = cmp.Or(other.KeepUntagged, p.KeepUntagged)
 	p.Quota = cmp.Or(other.Quota, p.Quota)
 	p.KeepLast = cmp.Or(other.KeepLast, p.KeepLast)
 	p.KeepVersions = cmp.Or(other.KeepVersions, p.KeepVersions)
@@ -182,6 +219,8 @@ func (p *Policy) unset(name string) bool {
 	switch name {
 	case "undo":
 		p.Undo = 0
+	case "keep-untagged":
+		p.KeepUntagged = 0
 	case "immutable":
 		p.Immutable = nil
 	case "quota":

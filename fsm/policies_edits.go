@@ -50,8 +50,13 @@ func (cmd EditPolicy) Command() Command {
 	return EditScanPolicy{Edit: cmd, Scan: scan}
 }
 
-// Level returns 4 if a list of tag patterns has exclusions, which older nodes would refuse. See LevelOf.
+// Level returns 5 if the command unsets the keep-untagged rule, and 4 if a list of tag patterns has exclusions. Older
+// nodes would refuse those. See LevelOf.
 func (cmd EditPolicy) Level() int {
+	unsetsRule := func(edit RetentionEdit) bool { return slices.Contains(edit.Unset, "keep-untagged") }
+	if slices.Contains(cmd.Put.Unset, "keep-untagged") || slices.ContainsFunc(cmd.Retention, unsetsRule) {
+		return UntaggedLevel
+	}
 	if cmd.Requested().TagSelectors().HasExclusions() {
 		return 4
 	}

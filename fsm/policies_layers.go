@@ -36,6 +36,7 @@ func merge(policies []PolicyUse) Policy {
 	}
 
 	effective.Undo = mergeUndo(policies)
+	effective.KeepUntagged = mergeKeepUntagged(policies)
 	effective.Scan.MaxAge = mergeScanAge(policies)
 	return effective
 }
@@ -54,6 +55,9 @@ func (p *Policy) clearOverridden(specific *Policy) {
 
 	if specific.Undo != 0 {
 		p.Undo = 0
+	}
+	if specific.KeepUntagged != 0 {
+		p.KeepUntagged = 0
 	}
 	if len(specific.Immutable) > 0 {
 		p.Immutable = nil
@@ -121,6 +125,22 @@ func mergeUndo(policies []PolicyUse) uint32 {
 	return longest
 }
 
+// mergeKeepUntagged is like mergeUndo, but the default doesn't count as a rule of the administrators. Owners could
+// otherwise never choose a limit.
+func mergeKeepUntagged(policies []PolicyUse) uint32 {
+	var longest uint32
+	for _, policy := range policies {
+		longest = max(longest, policy.KeepUntagged)
+	}
+
+	for i := range policies {
+		if policies[i].KeepUntagged != longest {
+			policies[i].KeepUntagged = 0
+		}
+	}
+	return longest
+}
+
 // union returns the entries of a, followed by those of b that a lacks. It modifies neither.
 func union(a, b []string) []string {
 	if len(a) == 0 && len(b) > 0 {
@@ -137,7 +157,7 @@ func union(a, b []string) []string {
 }
 
 // Safeguards returns the rules that some layers impose, given the result of State.MatchingPolicies. In the result, Undo
-// and Scan.MaxAge are always set, and Quota is the smallest quota.
+// and Scan.MaxAge are always set, KeepUntagged is 0 unless a layer sets it, and Quota is the smallest quota.
 func Safeguards(matching []PolicyUse, inLayer func(pattern.Namespace) bool) Policy {
 	isOutside := func(policy PolicyUse) bool { return !inLayer(policy.Namespace) }
 	policies := slices.DeleteFunc(slices.Clone(matching), isOutside)

@@ -121,7 +121,7 @@ func TestDeletedBlobCountsUntilASweep(t *testing.T) {
 // fullPolicy returns a policy for the pattern in which every rule is set.
 func fullPolicy(repositories string) Policy {
 	return Policy{
-		Pattern: repositories, Undo: 1, Immutable: pattern.NewTagList("v*"), Quota: 1 << 30,
+		Pattern: repositories, Undo: 1, KeepUntagged: 5, Immutable: pattern.NewTagList("v*"), Quota: 1 << 30,
 		KeepLast: 2, KeepVersions: 3, KeepUsed: 4, KeepTags: pattern.NewTagList("r*"),
 		SparseIndexes: true, Signers: []string{"release"}, SignedTags: pattern.NewTagList("s*"),
 	}
@@ -188,7 +188,7 @@ func TestPoliciesOfExplainsTheRules(t *testing.T) {
 	must(t, s, setPolicy(Policy{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}))
 
 	applied, rules, err := s.PoliciesOf("team/a")
-	want := Policy{Undo: 7, Immutable: pattern.NewTagList("v*"), KeepVersions: 9, SparseIndexes: true}
+	want := Policy{Undo: 7, KeepUntagged: 5, Immutable: pattern.NewTagList("v*"), KeepVersions: 9, SparseIndexes: true}
 	want.Signers, want.SignedTags = []string{"a"}, pattern.NewTagList("s*")
 	if d := diff.Of(want, rules); err != nil || d != "" {
 		t.Errorf("PoliciesOf failed (%v), or the effective rules differ %s", err, d)
@@ -197,7 +197,7 @@ func TestPoliciesOfExplainsTheRules(t *testing.T) {
 	for i, want := range []Policy{
 		{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}, {Pattern: "team/**", Quota: 1 << 20, KeepVersions: 9},
 		{Pattern: "**", Immutable: pattern.NewTagList("v*"), Quota: 1 << 30, SparseIndexes: true,
-			SignedTags: pattern.NewTagList("s*")},
+			KeepUntagged: 5, SignedTags: pattern.NewTagList("s*")},
 	} {
 		want.Generation = applied[i].Generation
 		if d := diff.Of(want, applied[i].Policy); d != "" {

@@ -28,6 +28,8 @@ func TestNestedNamespacePoliciesNeverLoosenOuterRules(t *testing.T) {
 			Immutable: anyOf(random, nil, pattern.NewTagList("v*"), pattern.NewTagList("r*")),
 			Signers:   anyOf(random, nil, []string{"x"}, []string{"y"}),
 			Quota:     1 << 30,
+
+			KeepUntagged: anyOf[uint32](random, 0, 0, 1, 500, KeepForever),
 		}
 		edit := EditPolicy{Put: PutPolicy{Policy: policy}, Namespace: anyOf(random, layers...), Remove: i%3 == 0}
 
@@ -52,7 +54,8 @@ func TestNestedNamespacePoliciesNeverLoosenOuterRules(t *testing.T) {
 
 		for _, layer := range layers {
 			want := Safeguards(matching, func(other pattern.Namespace) bool { return other.Includes(layer) })
-			if rules.undo() < want.undo() || slices.ContainsFunc(slices.Concat(want.Immutable.Terms(), want.Signers), isLost) {
+			isShorter := rules.undo() < want.undo() || rules.KeepUntagged < want.KeepUntagged
+			if isShorter || slices.ContainsFunc(slices.Concat(want.Immutable.Terms(), want.Signers), isLost) {
 				t.Fatalf("effective rules = %+v, want them at least as strict as the rules %+v of the namespace %q",
 					rules, want, layer)
 			}

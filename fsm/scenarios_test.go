@@ -294,6 +294,9 @@ func (h *fullHistory) importImage() {
 	_, absent := h.newImage("")
 
 	h.send(link)
+	if h.level >= 5 {
+		h.sendSome(ImportManifest{Put: put, Cause: one(h.history, Replaced, TagDeleted), FormerTag: "t"})
+	}
 	h.send(ImportManifest{Put: put, Keep: h.oneIn(2)})
 	h.sendSome(ImportManifest{Put: h.newIndex(h.tags(), put, absent), Sparse: h.oneIn(2), Keep: h.oneIn(2)})
 	h.deleteAndRestore(put)
@@ -311,6 +314,7 @@ func (h *fullHistory) changeRepository() {
 		Purge{Repo: h.repo, Digest: put.Digest},
 		RestoreRepository{Repo: h.repo, As: other},
 		RenameRepository{Repo: h.repo, To: other, Force: h.oneIn(2)},
+		RenameRepository{Repo: h.repo, To: oci.Repo(fmt.Sprint("renamed", h.next())), Force: true},
 	)
 }
 
@@ -324,6 +328,9 @@ func (h *fullHistory) changePolicy() {
 		Policy{KeepLast: 1, KeepVersions: 2, KeepUsed: 3, KeepTags: pattern.NewTagList("t")},
 	)
 	policy.Pattern = h.pickWord("**", "a/**", "a/b")
+	if h.level >= 5 {
+		policy.KeepUntagged = one[uint32](h.history, 0, MinKeepUntagged, 40, KeepForever)
+	}
 	put := PutPolicy{Policy: policy, Unset: one(h.history, nil, []string{"quota", "immutable"}, []string{"keep-last"})}
 
 	tags := pattern.NewTagList(h.pickWord("t*", "u*"))
@@ -364,6 +371,11 @@ func (h *fullHistory) collectGarbage() {
 	h.send(Hold{Backup: "a", Hours: one[uint32](h.history, 0, 0, 0, 2, 25)})
 
 	sweep := Sweep{Before: h.next(), Repo: one(h.history, "", h.repo), Trash: h.oneIn(2), Revoked: h.oneIn(4)}
+	if h.level >= 5 {
+		h.sendSome(WakeUntagged{Repo: h.repo, UsedBefore: h.hour + 1})
+		sweep.Untagged = h.oneIn(2)
+	}
+
 	for range 3 {
 		h.sweep(sweep)
 	}
@@ -505,7 +517,13 @@ func (h *fullHistory) fillAuditLog() {
 }
 
 func (h *fullHistory) finalize() {
-	h.sendSome(Finalize{To: h.level})
+	finalize := Finalize{To: h.level}
+	if h.level >= 5 {
+		finalize.BuildCaches = h.put[:len(h.put)/4]
+		finalize.Statements = h.put[len(h.put)/4 : len(h.put)/2]
+	}
+
+	h.sendSome(finalize)
 	if h.level < 3 {
 		return
 	}
@@ -516,6 +534,12 @@ func (h *fullHistory) finalize() {
 		SweepExcept{Batch: SweepBatch{Sweep: Sweep{Before: h.next()}, Size: 100}, Except: []oci.Repo{h.repo}},
 	)
 	h.useBucket()
+
+	if h.level >= 5 {
+		spared := RepoContent{Repo: h.repo, Digests: h.put[max(0, len(h.put)-3):]}
+		batch := SweepBatch{Sweep: Sweep{Before: h.next(), Untagged: true}, Size: 100}
+		h.sendSome(SweepExcept{Batch: batch, Content: []RepoContent{spared}})
+	}
 }
 
 // useBucket activates the bucket, and sends a random subset of the commands that store, confirm, retire and forget an

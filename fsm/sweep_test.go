@@ -22,6 +22,8 @@ import (
 // Garbage collection keeps everything that is reachable from a tag, and removes the rest when its lease expires.
 func TestSweepRemovesOnlyUnreachableContent(t *testing.T) {
 	s := open(t, filepath.Join(t.TempDir(), "s"))
+	expireUntagged(t, s)
+
 	old := push(t, s, "a", []int{0, 1}, "", "latest")
 	signature := push(t, s, "a", []int{2}, old)
 	cosign := push(t, s, "a", []int{3}, "", oci.Tag("sha256-"+old.Encoded()+".sig"))

@@ -87,6 +87,11 @@ func (c *change) moveTag(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 
 	c.putTag(repo, tag, h, sortTime)
 	c.addHistory(repo, tag, h, pushed)
+
+	if previous != "" {
+		c.noteLostTag(manifestItem(repo, previous), tag, Replaced)
+	}
+	c.noteNewTag(manifestItem(repo, h), tag)
 }
 
 // renewTag handles a push to a tag that already points at the pushed manifest. The tag becomes the newest one and
@@ -153,6 +158,7 @@ func (c *change) deleteTag(repo repoID, tag oci.Tag) {
 	h := c.removeTag(repo, tag)
 	c.addTagEvent(repo, tag, "", h)
 	c.addHistory(repo, tag, "", pushed)
+	c.noteLostTag(manifestItem(repo, h), tag, TagDeleted)
 
 	c.dropTrashedTag(repo, tag)
 	c.putTag(repo.trash(), tag, h, c.now)

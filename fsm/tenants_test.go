@@ -142,7 +142,7 @@ func TestHistoriesAndTextsCountAgainstQuotas(t *testing.T) {
 	}
 
 	must(t, s, DeleteTags{Repo: "app", Tags: []TagAt{{Tag: "latest"}}})
-	finishSweep(t, s, Sweep{Before: s.AppliedIndex() + 1})
+	finishSweep(t, s, Sweep{Before: s.AppliedIndex() + 1, Untagged: true})
 	if used := usedQuota(t, s); used != 0 {
 		t.Errorf("quota usage after everything was removed = %d bytes, want 0", used)
 	}

@@ -229,6 +229,9 @@ func (s *State) DeletedRepositories(
 // defaultUndo is how many hours a deleted item remains restorable if no policy sets an undo period.
 const defaultUndo = 14 * 24
 
+// DefaultUndo is that default for other packages.
+const DefaultUndo = defaultUndo
+
 // undoOf returns how many hours the deleted items of a repository are kept.
 func (c *change) undoOf(repo repoID) uint32 {
 	return c.policyOf(c.repo(repo).Name).undo()

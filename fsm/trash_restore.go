@@ -146,6 +146,7 @@ func (cmd RestoreManifest) apply(c *change) (Result, error) {
 	for _, tag := range cmd.Tags {
 		c.restoreTag(repo, tag, h, cmd.Pushed)
 	}
+	c.noteStored(manifestItem(repo, h), cmd.Tags)
 
 	return Done{}, nil
 }

@@ -65,6 +65,8 @@ func TestTimeInTheTrashDoesNotExpireARepositorysImages(t *testing.T) {
 
 	for _, days := range []int{7, 10} { // The image's lease would end after the restore (7), or before it (10).
 		s := open(t, filepath.Join(t.TempDir(), "s"))
+		expireUntagged(t, s)
+
 		untagged := push(t, s, "a", []int{0}, "")
 		push(t, s, "a", []int{1}, "", "latest")
 		passHours(t, s, 6*24)

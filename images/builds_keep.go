@@ -14,8 +14,9 @@ import (
 	"pier/images/propose"
 )
 
-// While a platform is tagged, pinned, in use or recently pulled, or the loss of its tag can be undone, garbage
-// collection keeps the builds from which it borrows. It also keeps those for which it can't rule that out.
+// While a platform is tagged, pinned, in use, recently pulled or kept by the keep-untagged rule, or the loss of its tag
+// can be undone, garbage collection keeps the builds from which it borrows. It also keeps those for which it can't rule
+// that out.
 
 // These timeouts limit the searches of one task, so that no team can hold up the cleanup of the others. The builds that
 // haven't been examined by then are kept.
@@ -154,7 +155,7 @@ func (k *buildKeeper) explain(ctx context.Context, d digest.Digest, reasons []Re
 		}
 
 		// Pulls and undo periods protect a platform only for a while, and most pulls are those of the build itself.
-		found := k.needOf(ctx, build, func(part fsm.Part) bool { return part.IsNamed })
+		found := k.needOf(ctx, build, func(part fsm.Part) bool { return part.IsNamed || part.IsKeptByRule })
 		if !found.exists() {
 			continue
 		}

@@ -2,6 +2,7 @@ package images
 
 import (
 	"context"
+	"encoding/hex"
 
 	"github.com/opencontainers/go-digest"
 
@@ -11,27 +12,31 @@ import (
 )
 
 const (
-	// maxScannedManifests limits how many manifests one call of Catalog.Untagged examines. The state has no index of
-	// untagged images, so they have to be found among all manifests.
+	// maxScannedManifests limits how many manifests one call of Catalog.Untagged examines. Some of them turn out to be
+	// parts of other images.
 	maxScannedManifests = 5000
 	// manifestBatch is how many of those manifests are read at once.
-	manifestBatch = 250
+	manifestBatch = 100
 )
 
 // UntaggedImage is an image that clients can pull only by its digest.
 type UntaggedImage struct {
 	fsm.ManifestInfo
+	// Untagged says how the image became untagged. Below fsm.UntaggedLevel, only its Digest is set.
+	Untagged fsm.Untagged
 	// Reasons is what Catalog.Why returns for the image.
 	Reasons []Reason
 }
 
-// Untagged returns up to n untagged images that follow the given digest, sorted by digest. It leaves out the platforms
-// and attachments of other images. To continue, pass next as after, until next is empty: a page can be short or empty
-// even though another one follows. Untagged returns model.ErrUntaggedWithheld unless the viewer may push, and
-// fsm.ErrNameUnknown if the repository doesn't exist. It also fails if ctx ends.
+// Untagged returns up to n untagged images, the most recently untagged first. Below fsm.UntaggedLevel, they are sorted
+// by digest instead. Untagged leaves out the platforms and attachments of other images. To continue, pass next as
+// after, until next is empty: a page can be short or empty even though another one follows.
+//
+// Untagged returns model.ErrUntaggedWithheld unless the viewer may push, fsm.ErrNameUnknown if the repository doesn't
+// exist, and a *RequestError if after is invalid. It also fails if ctx ends.
 func (c *Catalog) Untagged(
-	ctx context.Context, viewer Viewer, repo oci.Repo, after digest.Digest, n int,
-) (page []UntaggedImage, next digest.Digest, err error) {
+	ctx context.Context, viewer Viewer, repo oci.Repo, after string, n int,
+) (page []UntaggedImage, next string, err error) {
 	if _, err := c.state.RepoInfo(repo); err != nil {
 		return nil, "", err
 	}
@@ -39,8 +44,8 @@ func (c *Catalog) Untagged(
 		return nil, "", model.ErrUntaggedWithheld
 	}
 
-	digests, next, err := c.findUntagged(ctx, repo, after, n)
-	if err != nil || len(digests) == 0 {
+	found, next, err := c.findUntagged(ctx, repo, after, n)
+	if err != nil || len(found) == 0 {
 		return nil, next, err
 	}
 
@@ -50,8 +55,8 @@ func (c *Catalog) Untagged(
 	}
 
 	keeper := c.builds.newKeeper()
-	for _, d := range digests {
-		info, err := c.state.StatManifest(repo, d)
+	for _, image := range found {
+		info, err := c.state.StatManifest(repo, image.Digest)
 		if IsUnknown(err) {
 			continue // The image was deleted in the meantime.
 		}
@@ -59,42 +64,47 @@ func (c *Catalog) Untagged(
 			return nil, "", err
 		}
 
-		reasons, err := c.whyIn(viewer, usage, repo, d)
+		reasons, err := c.whyIn(viewer, usage, repo, image.Digest)
 		if err != nil {
 			return nil, "", err
 		}
-		if err := keeper.explain(ctx, d, reasons); err != nil {
+		if err := keeper.explain(ctx, image.Digest, reasons); err != nil {
 			return nil, "", err
 		}
-		page = append(page, UntaggedImage{ManifestInfo: info, Reasons: reasons})
+		page = append(page, UntaggedImage{ManifestInfo: info, Untagged: image, Reasons: reasons})
 	}
 	return page, next, nil
 }
 
-// findUntagged returns the digests for one page of Untagged, and the cursor of the next page.
+// findUntagged returns the images for one page of Untagged, and the cursor of the next page.
 func (c *Catalog) findUntagged(
-	ctx context.Context, repo oci.Repo, after digest.Digest, n int,
-) (found []digest.Digest, next digest.Digest, err error) {
+	ctx context.Context, repo oci.Repo, after string, n int,
+) (found []fsm.Untagged, next string, err error) {
+	read := c.untaggedByTime
+	if _, err := oci.ParseDigest(after); err == nil || c.state.Level() < fsm.UntaggedLevel {
+		read = c.untaggedByDigest
+	}
+
 	for range maxScannedManifests / manifestBatch {
-		var candidates []digest.Digest
-		candidates, after, err = c.state.UntaggedImages(repo, after, manifestBatch)
+		var candidates []fsm.Untagged
+		candidates, after, err = read(repo, after)
 		if err != nil {
 			return nil, "", err
 		}
 
-		for _, d := range candidates {
-			isPart, err := c.belongsToOtherImage(ctx, repo, d)
+		for _, image := range candidates {
+			isPart, err := c.belongsToOtherImage(ctx, repo, image.Digest)
 			if err != nil {
 				return nil, "", err
 			}
-			if isPart {
+			if isPart && !image.IsCovered {
 				continue
 			}
 
 			if len(found) == n {
-				return found, found[n-1], nil
+				return found, found[n-1].Position, nil
 			}
-			found = append(found, d)
+			found = append(found, image)
 		}
 
 		if after == "" {
@@ -102,6 +112,35 @@ func (c *Catalog) findUntagged(
 		}
 	}
 	return found, after, ctx.Err()
+}
+
+var errInvalidCursor = refuse(Invalid, "after: want the cursor of the previous page")
+
+// untaggedByTime returns a batch of candidates for findUntagged. Their positions and next are cursors for clients.
+func (c *Catalog) untaggedByTime(repo oci.Repo, after string) (batch []fsm.Untagged, next string, err error) {
+	position, err := hex.DecodeString(after)
+	if err != nil {
+		return nil, "", errInvalidCursor
+	}
+
+	batch, next, err = c.state.UntaggedByTime(repo, string(position), manifestBatch)
+	for i := range batch {
+		batch[i].Position = hex.EncodeToString([]byte(batch[i].Position))
+	}
+	return batch, hex.EncodeToString([]byte(next)), err
+}
+
+// untaggedByDigest is like untaggedByTime, but works before the upgrade is finalized. Its cursors are digests.
+func (c *Catalog) untaggedByDigest(repo oci.Repo, after string) (batch []fsm.Untagged, next string, err error) {
+	if _, err := oci.ParseDigest(after); err != nil && after != "" {
+		return nil, "", errInvalidCursor
+	}
+
+	digests, last, err := c.state.UntaggedImages(repo, digest.Digest(after), manifestBatch)
+	for _, d := range digests {
+		batch = append(batch, fsm.Untagged{Digest: d, Position: d.String()})
+	}
+	return batch, last.String(), err
 }
 
 // belongsToOtherImage reports whether a manifest that nothing in the repository references is nevertheless no image of

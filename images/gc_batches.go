@@ -49,6 +49,14 @@ func (s Step) checkState(ctx context.Context, state *fsm.State) error {
 
 func (s Step) isOverAt(t time.Time) bool { return !s.Until.IsZero() && t.After(s.Until) }
 
+// extended returns a step that ends later by the given time.
+func (s Step) extended(by time.Duration) Step {
+	if !s.Until.IsZero() {
+		s.Until = s.Until.Add(by)
+	}
+	return s
+}
+
 // sweepProgress says how far a requested sweep has come.
 type sweepProgress struct {
 	round   uint

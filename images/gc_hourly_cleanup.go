@@ -140,6 +140,10 @@ func (c *collector) startHour(ctx context.Context) error {
 		return err
 	}
 
+	if err := c.wakeExpiring(ctx); err != nil {
+		return err
+	}
+
 	run := retentionRun{collector: c, ignored: c.givenUp}
 	err := run.apply(ctx)
 	if err != nil {
@@ -147,6 +151,19 @@ func (c *collector) startHour(ctx context.Context) error {
 	}
 
 	c.outcomes.Job(outcome.Retention, cmp.Or(err, run.total.lastFailure))
+	return nil
+}
+
+// wakeExpiring gives a last lease to the untagged images whose time under the keep-untagged rule is almost over.
+func (c *collector) wakeExpiring(ctx context.Context) error {
+	for cmd, err := range c.state.DueWakings("", fsm.WakeExpiring) {
+		if err != nil {
+			return err
+		}
+		if _, err := c.log.Propose(ctx, cmd); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -182,12 +199,7 @@ func (c *collector) logFailure(ctx context.Context, message string, err error, a
 // sweep removes the unreferenced manifests and blobs whose leases have expired; see fsm.Sweep. If startNextHour is set,
 // it also advances the cluster hour.
 func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
-	// A new hour lets leases expire, which is only safe if this node has read the images in use from an intact state.
-	checkState := c.state.WaitChecked
-	if startNextHour {
-		checkState = c.state.Verify
-	}
-	if err := checkState(ctx); err != nil {
+	if err := c.checkState(ctx, startNextHour); err != nil {
 		return err
 	}
 
@@ -242,6 +254,20 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 		}
 		from = batch.Next
 	}
+}
+
+// checkState returns an error unless the state can be trusted for a sweep. A new hour may remove content only if this
+// node has read the images in use from an intact state. That check reads the whole file, so an hour in which leases
+// only end does without it.
+func (c *collector) checkState(ctx context.Context, startsNextHour bool) error {
+	if !startsNextHour {
+		return c.state.WaitChecked(ctx)
+	}
+
+	if removes, err := c.state.SweepRemoves(c.hour + 1); err != nil || removes {
+		return c.state.Verify(ctx)
+	}
+	return c.state.WaitChecked(ctx)
 }
 
 // proposeSweep proposes one batch of a sweep, after renewing the leases of the images that were reported as in use

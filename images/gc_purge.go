@@ -1,11 +1,8 @@
 package images
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -35,16 +32,45 @@ type Collected struct {
 	// Kept names the first few untagged images that were left because they are still needed, and KeptCount counts all.
 	Kept      []KeptImage
 	KeptCount int
+	// Skipped lists the repositories that were left as they are for the sake of such images. That happens until the
+	// upgrade to fsm.UntaggedLevel is finalized, and if there are tens of thousands of them.
+	Skipped []oci.Repo
 	// Resume is set if a Step ended before the work was done.
 	Resume string
 }
 
-// Collect removes unreferenced content at once, without waiting for its grace period to end. An empty repo stands for
-// all repositories. Untagged images that are in use stay, and so do the builds from which a platform borrows; see
-// gc_one_by_one.go. Collect returns fsm.ErrNameUnknown if the repository doesn't exist, and fsm.ErrHeld during a
-// backup. A cluster that is too old to spare single images returns a *RequestError instead.
+// Scope says what an immediate garbage collection removes.
+type Scope int
+
+const (
+	// CollectUnreferenced removes the trash, and the content that only a lease keeps.
+	CollectUnreferenced Scope = iota
+	// CollectTrash removes only the trash.
+	CollectTrash
+	// CollectUntagged is like CollectUnreferenced, but also removes what the keep-untagged rule keeps.
+	CollectUntagged
+)
+
+// collection holds the state of one call of Repositories.Collect.
+type collection struct {
+	*Repositories
+	caller propose.Caller
+	scope  Scope
+	total  Collected
+
+	spared      map[oci.Repo]map[digest.Digest]bool // the content that the sweep has to leave alone
+	sparedCount int
+
+	round   uint64 // the Sweep.Before of the current round
+	checked uint64 // the generation of the newest in-use list that has been checked in this round
+}
+
+// Collect removes content at once, without waiting for its grace period to end. An empty repo stands for all
+// repositories. Pinned images stay, and so do those in use, and the builds from which a platform borrows; see
+// gc_needed.go. Collect returns fsm.ErrNameUnknown if the repository doesn't exist, and fsm.ErrHeld during a backup. A
+// cluster that is too old to spare anything returns a *RequestError instead.
 func (r *Repositories) Collect(
-	ctx context.Context, caller propose.Caller, repo oci.Repo, onlyTrash bool, step Step,
+	ctx context.Context, caller propose.Caller, repo oci.Repo, scope Scope, step Step,
 ) (Collected, error) {
 	progress, err := parseSweepProgress(step.Resume)
 	if err != nil {
@@ -65,119 +91,87 @@ func (r *Repositories) Collect(
 		return Collected{}, err
 	}
 
-	lists, err := InUseLists(r.state)
+	// The sweep finds images by their leases.
+	if !progress.hasBegun() && scope != CollectTrash {
+		if isDone, err := r.wakeFor(ctx, caller, repo, scope, step); err != nil || !isDone {
+			return Collected{Resume: progress.encode(fsm.Sweep{})}, err
+		}
+	}
+
+	run := &collection{Repositories: r, caller: caller, scope: scope, spared: make(map[oci.Repo]map[digest.Digest]bool)}
+	began := time.Now()
+
+	attestations, err := run.prepare(ctx, repo)
 	if err != nil {
 		return Collected{}, err
 	}
 
-	selected, err := r.selectRepositories(repo)
-	if err != nil {
-		return Collected{}, err
+	// Each step has to prepare again, and would get almost nothing done if that used up its time.
+	step = step.extended(time.Since(began))
+
+	sweep := fsm.Sweep{Repo: repo, Trash: scope == CollectTrash}
+	sweep.Untagged = scope == CollectUntagged && r.state.Level() >= fsm.UntaggedLevel
+
+	submit := func(batch fsm.SweepBatch) (fsm.Result, error) { return run.submit(ctx, batch) }
+	if err := r.sweepAllWith(ctx, submit, sweep, step, &run.total); err != nil {
+		return run.total, err
 	}
 
-	run := &collection{Repositories: r, caller: caller, onlyTrash: onlyTrash, step: step}
-	var attestations []Reference
+	err = run.purgeUnlisted(ctx, submit, repo, attestations)
+	return run.total, err
+}
+
+// wakeFor gives leases to the dormant images that a collection removes. It reports whether it has reached the last one
+// before the step ended.
+func (r *Repositories) wakeFor(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, scope Scope, step Step,
+) (isDone bool, _ error) {
+	waking := fsm.WakeUnprotected
+	if scope == CollectUntagged {
+		waking = fsm.WakeAll
+	}
+
+	for cmd, err := range r.state.DueWakings(repo, waking) {
+		if err != nil {
+			return false, err
+		}
+		if _, err := r.log.ProposeWhile(ctx, caller, cmd, func() error { return nil }); err != nil {
+			return false, err
+		}
+		if step.isOverAt(time.Now()) {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// prepare finds what the sweep has to spare. If the sweep empties the trash, prepare returns the attestations that only
+// the builds there list.
+func (c *collection) prepare(ctx context.Context, repo oci.Repo) (attestations []Reference, _ error) {
+	lists, err := InUseLists(c.state)
+	if err != nil {
+		return nil, err
+	}
+
+	selected, err := c.selectRepositories(repo)
+	if err != nil {
+		return nil, err
+	}
 
 	for _, name := range selected {
-		if err := run.findNeeded(ctx, lists, name); err != nil {
-			return Collected{}, err
+		if err := c.findNeeded(ctx, lists, name); err != nil {
+			return nil, err
 		}
 
-		if onlyTrash {
-			own, err := r.attestationsInTrash(name)
+		if c.scope == CollectTrash {
+			own, err := c.attestationsInTrash(name)
 			if err != nil {
-				return Collected{}, err
+				return nil, err
 			}
 			attestations = append(attestations, own...)
 		}
 	}
-
-	if !progress.hasBegun() {
-		if err := run.collectSpared(ctx); err != nil {
-			return run.total, err
-		}
-	}
-
-	if run.total.Resume == "" {
-		guard := inUseGuard{collection: run}
-		submit := func(batch fsm.SweepBatch) (fsm.Result, error) { return guard.submit(ctx, batch) }
-		if err := r.sweepAllWith(ctx, submit, fsm.Sweep{Repo: repo, Trash: onlyTrash}, step, &run.total); err != nil {
-			return run.total, err
-		}
-	}
-
-	err = r.purgeUnlisted(ctx, caller, repo, attestations, &run.total)
-	return run.total, err
-}
-
-// inUseGuard keeps the sweep of an immediate garbage collection from removing an image that has come into use.
-type inUseGuard struct {
-	*collection
-
-	before  uint64 // the Sweep.Before of the current round
-	checked uint64 // the generation of the newest list that has been checked in this round
-}
-
-// submit proposes one batch of the sweep, without the repositories that have to be spared by then.
-func (g *inUseGuard) submit(ctx context.Context, batch fsm.SweepBatch) (fsm.Result, error) {
-	for {
-		var cmd fsm.Command = batch
-		if len(g.spared) > 0 {
-			cmd = fsm.SweepExcept{Batch: batch, Except: g.spared}
-		}
-
-		result, err := g.log.ProposeWhile(ctx, g.caller, cmd, func() error { return g.check(batch.Sweep) })
-		if !errors.Is(err, errNeededAgain) {
-			return result, err
-		}
-	}
-}
-
-// check returns errNeededAgain after sparing another repository. A round spares the images that lose their tags after
-// it has begun, so it has to check each version of a list only once.
-func (g *inUseGuard) check(sweep fsm.Sweep) error {
-	if sweep.Before != g.before {
-		g.before = sweep.Before
-		g.checked = 0
-	}
-
-	lists, err := InUseLists(g.state)
-	if err != nil {
-		return err
-	}
-
-	newest := g.checked
-	for _, list := range lists {
-		if list.Generation <= g.checked {
-			continue
-		}
-		if err := g.checkList(list, sweep.Repo); err != nil {
-			return err
-		}
-		newest = max(newest, list.Generation)
-	}
-
-	g.checked = newest
-	return nil
-}
-
-// checkList checks one list for one repository, or for all repositories if scope is empty.
-func (g *inUseGuard) checkList(list InUseList, scope oci.Repo) error {
-	for repo := range list.Digests {
-		isSwept := (scope == "" || scope == repo) && !slices.Contains(g.spared, repo)
-		if !isSwept {
-			continue
-		}
-
-		inUse, err := g.untaggedInUse([]InUseList{list}, repo)
-		if err != nil {
-			return err
-		}
-		if len(inUse) > 0 {
-			return cmp.Or(g.spare(repo, inUse), errNeededAgain)
-		}
-	}
-	return nil
+	return attestations, nil
 }
 
 // selectRepositories returns repo, or all repositories if repo is empty.
@@ -227,8 +221,8 @@ func (r *Repositories) attestationsInTrash(repo oci.Repo) ([]Reference, error) {
 // purgeUnlisted purges those of the attestations whose builds are gone, with their layers. Provenance can include a
 // build's arguments, and a sweep keeps it if another build has the same platform. An empty scope stands for all
 // repositories.
-func (r *Repositories) purgeUnlisted(
-	ctx context.Context, caller propose.Caller, scope oci.Repo, attestations []Reference, total *Collected,
+func (c *collection) purgeUnlisted(
+	ctx context.Context, submit func(fsm.SweepBatch) (fsm.Result, error), scope oci.Repo, attestations []Reference,
 ) error {
 	if len(attestations) == 0 {
 		return nil
@@ -236,28 +230,28 @@ func (r *Repositories) purgeUnlisted(
 
 	// A step can end after the tags have left the trash, and the next one wouldn't find their builds.
 	revoked := fsm.Sweep{Repo: scope, Revoked: true}
-	if total.Resume != "" {
-		if err := r.sweepAll(ctx, caller, revoked, Step{}, total); err != nil {
+	if c.total.Resume != "" {
+		if err := c.sweepAllWith(ctx, submit, revoked, Step{}, &c.total); err != nil {
 			return err
 		}
 	}
 
 	purged := 0
 	for _, attestation := range attestations {
-		index, err := r.state.NewestParent(attestation.Repo, attestation.Digest)
+		index, err := c.state.NewestParent(attestation.Repo, attestation.Digest)
 		if err != nil {
 			return err
 		}
 
-		isRestorable, err := r.state.HasDeletedParent(attestation.Repo, attestation.Digest)
+		isRestorable, err := c.state.HasDeletedParent(attestation.Repo, attestation.Digest)
 		if err != nil {
 			return err
 		}
-		if index != "" || isRestorable || !r.inspector.Has(attestation.Repo, attestation.Digest) {
+		if index != "" || isRestorable || !c.inspector.Has(attestation.Repo, attestation.Digest) {
 			continue
 		}
 
-		_, err = r.commit(ctx, caller, fsm.Purge{Repo: attestation.Repo, Digest: attestation.Digest})
+		_, err = c.commit(ctx, c.caller, fsm.Purge{Repo: attestation.Repo, Digest: attestation.Digest})
 		if IgnoreUnknown(err) != nil {
 			return fmt.Errorf("the attestation %s of a removed build remains; purge it: %w", attestation, err)
 		}
@@ -267,8 +261,8 @@ func (r *Repositories) purgeUnlisted(
 		return nil
 	}
 
-	total.Removed += purged
-	return r.sweepAll(ctx, caller, revoked, Step{}, total)
+	c.total.Removed += purged
+	return c.sweepAllWith(ctx, submit, revoked, Step{}, &c.total)
 }
 
 // Purge permanently removes an image from a repository or its trash, together with the layers that no other image uses.
@@ -332,6 +326,8 @@ func (r *Repositories) Purge(
 type ReclaimableDay struct {
 	When  time.Time
 	Bytes int64
+	// Untagged is the part of Bytes that the keep-untagged rule keeps until then.
+	Untagged int64
 	// Largest is the repository that frees the most bytes on that day.
 	Largest oci.Repo
 }
@@ -350,7 +346,7 @@ func (c *Catalog) Reclaimable(ctx context.Context, viewer Viewer, repo oci.Repo)
 	bytesByRepo := make(map[oci.Repo]int64)
 
 	for _, amount := range upcoming {
-		if amount.Bytes == 0 {
+		if amount.Bytes == 0 || amount.When.IsZero() {
 			continue
 		}
 
@@ -363,6 +359,9 @@ func (c *Catalog) Reclaimable(ctx context.Context, viewer Viewer, repo oci.Repo)
 		day := &days[len(days)-1]
 		day.When = amount.When
 		day.Bytes += amount.Bytes
+		if amount.Untagged {
+			day.Untagged += amount.Bytes
+		}
 
 		bytesByRepo[amount.Repo] += amount.Bytes
 		if bytesByRepo[amount.Repo] > bytesByRepo[day.Largest] {
@@ -371,4 +370,13 @@ func (c *Catalog) Reclaimable(ctx context.Context, viewer Viewer, repo oci.Repo)
 	}
 
 	return days, nil
+}
+
+// Unused is like Reclaimable, but returns the total, which includes the images that are kept forever.
+// fsm.SumUnused explains withShared. Unused reads every repository that has changed since the last call.
+func (c *Catalog) Unused(
+	ctx context.Context, viewer Viewer, repo oci.Repo, withShared bool,
+) (fsm.UnusedSpace, error) {
+	amounts, err := c.state.ReclaimableBySweep(ctx, repo, viewer.MayPull)
+	return fsm.SumUnused(amounts, withShared), err
 }

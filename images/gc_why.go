@@ -77,6 +77,20 @@ func (c *Catalog) Why(
 	return reasons, err
 }
 
+// WhyImage is like Why, for one manifest in a repository that the viewer may pull.
+func (c *Catalog) WhyImage(ctx context.Context, viewer Viewer, repo oci.Repo, d digest.Digest) ([]Reason, error) {
+	usage, err := c.Usage(repo)
+	if err != nil {
+		return nil, err
+	}
+
+	reasons, err := c.whyIn(viewer, usage, repo, d)
+	if err != nil {
+		return nil, err
+	}
+	return reasons, c.builds.newKeeper().explain(ctx, d, reasons)
+}
+
 func (c *Catalog) whyIn(viewer Viewer, usage Usage, repo oci.Repo, d digest.Digest) ([]Reason, error) {
 	all, err := c.state.WhyIn(repo, d)
 	if err != nil || len(all) == 0 {

@@ -59,6 +59,9 @@ func (l InUseList) Len() int {
 	return count
 }
 
+// Names reports whether the list has any tag or digest of a repository.
+func (l InUseList) Names(repo oci.Repo) bool { return len(l.Tags[repo])+len(l.Digests[repo]) > 0 }
+
 // References returns all listed tags followed by all listed digests. Both groups are sorted by repository.
 func (l InUseList) References() []Reference {
 	var refs []Reference
@@ -201,7 +204,14 @@ func (l *Leases) addExpiring(expiring map[fsm.Use]bool, ref Reference) error {
 		if err != nil {
 			return err
 		}
-		if expiresSoon {
+
+		// An image stays for a while after its last use, even if the keep-untagged rule ends just then.
+		isDormant, err := l.state.IsDormant(ref.Repo, d)
+		if err != nil {
+			return err
+		}
+
+		if expiresSoon || isDormant {
 			expiring[fsm.Use{Repo: ref.Repo, Digest: d}] = true
 		}
 	}

@@ -56,6 +56,8 @@ type Push struct {
 	Pushed time.Time
 	// Sparse and Keep are the options of fsm.ImportManifest. Check MayKeep before you set Keep.
 	Sparse, Keep bool
+	// Origin says how the manifest became untagged at its source. Check MaySetOrigin before you set it.
+	Origin model.Origin
 	// Copy says that the caller isn't the author of the manifest.
 	Copy bool
 }
@@ -70,6 +72,13 @@ func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci
 	return caller.Permissions.MayAdmin(repo), nil
 }
 
+// MaySetOrigin is like MayKeep, for Push.Origin. An index that counts as deleted takes its platforms with it, so the
+// push permission isn't enough. MaySetOrigin returns false until the upgrade to fsm.UntaggedLevel is finalized.
+func (m *Manifests) MaySetOrigin(ctx context.Context, caller propose.Caller, repo oci.Repo) (bool, error) {
+	isAdmin, err := m.MayKeep(ctx, caller, repo)
+	return isAdmin && m.state.Level() >= fsm.UntaggedLevel, err
+}
+
 // Put stores a manifest and sets its tags. It first waits until enough nodes have synced the referenced blobs to disk,
 // which can take minutes for large layers. For an index, those are the blobs of its stored platforms. After an
 // *UnsignedError or a *ScanGateError, the manifest stays untagged.
@@ -78,8 +87,8 @@ func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci
 //   - The manifest is invalid: oci.ErrManifestTooBig, *oci.ManifestError, *DigestError or *fsm.SizeError.
 //   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError or *MissingLayersError.
 //   - A rule forbids the push: *UnsignedError, *ScanGateError, fsm.ErrConditionFailed, fsm.ErrTagImmutable,
-//     fsm.ErrMediaType, fsm.ErrQuota, or a *RequestError for Keep together with a tag, for a forbidden attachment or
-//     for an index whose manifests are too large.
+//     fsm.ErrMediaType, fsm.ErrQuota, or a *RequestError for Keep or Origin together with a tag, for an invalid
+//     Origin, for a forbidden attachment or for an index whose manifests are too large.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
 //     blobsync.ErrNodesFull. After ErrBlobStranded, the retry must include the blobs.
 func (m *Manifests) Put(
@@ -94,9 +103,8 @@ func (m *Manifests) Put(
 		return fsm.PutManifestResult{}, err
 	}
 
-	if push.Keep && len(cmd.Tags) > 0 {
-		return fsm.PutManifestResult{}, refuse(Invalid,
-			"%s pins only untagged images; push by digest, or leave out the header", model.HeaderKeep)
+	if err := push.checkOptions(cmd.Tags); err != nil {
+		return fsm.PutManifestResult{}, err
 	}
 
 	parsed, err := m.parse(ctx, caller, push)
@@ -137,10 +145,24 @@ func (m *Manifests) Put(
 	return m.replicateAndStore(ctx, caller, cmd, parsed, isCopy, push.withOptions)
 }
 
-// withOptions returns the command that applies Sparse, Keep and Copy, or cmd itself if none is set.
+// checkOptions returns a *RequestError if Keep or Origin is invalid for a push that sets the given tags.
+func (p Push) checkOptions(tags []oci.Tag) error {
+	if p.Keep && len(tags) > 0 {
+		return refuse(Invalid, "%s pins only untagged images; push by digest, or leave out the header", model.HeaderKeep)
+	}
+	return checkOrigin(p.Origin, tags)
+}
+
+// withOptions returns the command that applies Sparse, Keep, Origin and Copy, or cmd itself if none is set.
 func (p Push) withOptions(cmd fsm.PutManifest) fsm.Command {
-	if p.Sparse || p.Keep || p.Copy {
-		return fsm.ImportManifest{Put: cmd, Sparse: p.Sparse, Keep: p.Keep}
+	if p.Sparse || p.Keep || p.Copy || p.Origin.Cause != "" {
+		return fsm.ImportManifest{
+			Put:       cmd,
+			Sparse:    p.Sparse,
+			Keep:      p.Keep,
+			Cause:     fsm.CauseOf(p.Origin),
+			FormerTag: oci.Tag(p.Origin.FormerTag),
+		}
 	}
 	return cmd
 }
@@ -424,4 +446,23 @@ func (m *Manifests) store(
 		return stored, m.state.RepairManifest(cmd.Digest, cmd.Body)
 	}
 	return stored, nil
+}
+
+// checkOrigin returns a *RequestError unless a push that sets the given tags may have the origin.
+func checkOrigin(origin model.Origin, tags []oci.Tag) error {
+	_, tagErr := oci.ParseTag(origin.FormerTag)
+
+	switch {
+	case origin == model.Origin{}:
+		return nil
+	case len(tags) > 0:
+		return refuse(Invalid, "%s describes only untagged images; push by digest, or leave out the header",
+			model.HeaderCause)
+	case fsm.CauseOf(origin) == 0:
+		return refuse(Invalid, "%s %.40q: want replaced, pushed-by-digest, tag-deleted or index-removed",
+			model.HeaderCause, origin.Cause)
+	case origin.FormerTag != "" && tagErr != nil:
+		return refuse(Invalid, "%s %.40q: want a valid tag", model.HeaderFormerTag, origin.FormerTag)
+	}
+	return nil
 }

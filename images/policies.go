@@ -50,6 +50,12 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 		return PolicyPlan{}, err
 	}
 
+	// Before the upgrade is finalized, no policy has the rule, and a request to unset it would need the new level.
+	if state.Level() < fsm.UntaggedLevel {
+		isKeepUntagged := func(rule string) bool { return rule == "keep-untagged" }
+		edit.Put.Unset = slices.DeleteFunc(slices.Clone(edit.Put.Unset), isKeepUntagged)
+	}
+
 	change, err := state.TryPolicy(edit)
 	if errors.Is(err, fsm.ErrPolicyUnknown) {
 		return PolicyPlan{}, explainUnknownPolicy(edit, matching)
@@ -295,6 +301,9 @@ func checkTightens(requested fsm.Policy, matching []fsm.PolicyUse) error {
 			requested.Pattern, limit)
 		return model.Blamef("undo", err, "choose at least %s, or ask an administrator", limit)
 	}
+	if requested.KeepUntagged != 0 && requested.KeepUntagged < imposed.KeepUntagged {
+		return shorterUntaggedError(requested.Pattern, imposed.KeepUntagged)
+	}
 	if requested.Scan.MaxAge > imposed.Scan.MaxAge {
 		limit := units.FormatDuration(time.Duration(imposed.Scan.MaxAge) * time.Hour)
 		err := refuse(Forbidden, "an owner can't loosen the max-scan-age of %s; choose at most %s, or ask an administrator",
@@ -308,6 +317,20 @@ func checkTightens(requested fsm.Policy, matching []fsm.PolicyUse) error {
 		return model.Blamef("quota", err, "choose at most %s, or ask an administrator", limit)
 	}
 	return nil
+}
+
+// shorterUntaggedError refuses an owner's keep-untagged rule that is shorter than the imposed number of hours.
+func shorterUntaggedError(policyPattern string, imposed uint32) error {
+	if imposed == fsm.KeepForever {
+		err := refuse(Forbidden, "an owner can't shorten the keep-untagged rule of %s, which is set to forever; "+
+			"ask an administrator", policyPattern)
+		return model.Blamef("keep-untagged", err, "choose forever, or ask an administrator")
+	}
+
+	limit := units.FormatDuration(time.Duration(imposed) * time.Hour)
+	err := refuse(Forbidden, "an owner can't shorten the keep-untagged rule of %s; choose at least %s, "+
+		"or ask an administrator", policyPattern, limit)
+	return model.Blamef("keep-untagged", err, "choose at least %s, or ask an administrator", limit)
 }
 
 // checkKeepsSafeguards refuses a new name under which a repository would escape a rule that the caller may not loosen.
@@ -366,6 +389,8 @@ func loosenedRule(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace)
 		return "max-scan-age"
 	case now.Undo < old.Undo:
 		return "undo"
+	case max(now.KeepUntagged, now.Undo) < old.KeepUntagged:
+		return "keep-untagged" // The default is no substitute, because an owner can replace it with any period.
 	case left != 0 && (entered == 0 || entered > left):
 		return "quota"
 	}

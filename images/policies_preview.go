@@ -175,15 +175,20 @@ func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
 	return nil
 }
 
-// reserveMemory waits until the node may read the tags of a repository. The top-level namespaces take turns.
+// reserveMemory waits until the node may read the tags of a repository.
 func (f *forecaster) reserveMemory(ctx context.Context, repo oci.Repo) (*limits.Permit, error) {
 	info, err := f.state.RepoInfo(repo)
 	if err != nil {
 		return nil, err
 	}
 
+	return takeTurn(ctx, f.memory, repo, info.Tags)
+}
+
+// takeTurn waits until a forecast may read count tags or images of a repository. The top-level namespaces take turns.
+func takeTurn(ctx context.Context, pool *limits.Pool, repo oci.Repo, count uint64) (*limits.Permit, error) {
 	team, _, _ := strings.Cut(string(repo), "/")
-	return f.memory.Acquire(ctx, team, int64(info.Tags), nil)
+	return pool.Acquire(ctx, team, int64(count), nil)
 }
 
 // baseline is what the stored rules do in a repository. A forecast compares the new policy with it.

@@ -176,7 +176,7 @@ func New(
 		hooks.routes(),
 		newEvents(state, m, a.takeSlot).routes(),
 		caRoutes(o.CA),
-		clusterRoutes(cluster),
+		clusterRoutes(cluster, state),
 		providers{guard}.routes(),
 		[]route{openAPIRoute()},
 	)

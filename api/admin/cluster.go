@@ -41,7 +41,7 @@ type Cluster interface {
 	RenewCertificates(ctx context.Context, r client.RenewRequest) (client.Renewed, error)
 }
 
-func clusterRoutes(c Cluster) []route {
+func clusterRoutes(c Cluster, state *fsm.State) []route {
 	return []route{
 		callRoute(client.JoinCluster, do(c.Join)),
 		callRoute(client.LeaveCluster, run(c.Leave)),
@@ -50,14 +50,21 @@ func clusterRoutes(c Cluster) []route {
 		callRoute(client.CheckStop, do(c.CheckStop)),
 		callRoute(client.SetReplication, do(c.SetReplication)),
 		callRoute(client.TransferLeadership, run(c.Transfer)),
-		callRoute(client.FinalizeUpgrade, finalizeUpgrade),
+		callRoute(client.FinalizeUpgrade, latest(finalizeUpgrade(state))),
 		callRoute(client.GetSecretStatus, get(c.SecretStatus)),
 		callRoute(client.DropSecret, get(c.DropSecret)),
 		callRoute(client.RenewCertificates, do(c.RenewCertificates)),
 	}
 }
 
-func finalizeUpgrade(ctx context.Context, s *httpguard.Session, _ client.None) (client.None, error) {
-	_, err := s.Propose(ctx, fsm.Finalize{To: fsm.Level})
-	return client.None{}, err
+func finalizeUpgrade(state *fsm.State) handler[client.None, client.None] {
+	return func(ctx context.Context, s *httpguard.Session, _ client.None) (client.None, error) {
+		finalize, err := state.FinalizeCommand(fsm.Level)
+		if err != nil {
+			return client.None{}, err
+		}
+
+		_, err = s.Propose(ctx, finalize)
+		return client.None{}, err
+	}
 }

@@ -68,14 +68,20 @@ func (c garbageCollection) getCollection(
 		return client.Collection{}, err
 	}
 
+	unused, err := c.catalog.Unused(ctx, s, oci.Repo(in.Repository), !s.MayPullAll())
+	if err != nil {
+		return client.Collection{}, err
+	}
+
 	return client.Collection{
 		Since:        fsm.FromMillis(past.Time),
 		Removed:      past.Removed,
 		Freed:        past.Freed,
 		TotalRemoved: past.TotalRemoved,
 		TotalFreed:   past.TotalFreed,
+		Untagged:     unused.Untagged,
 		Next: convertAll(upcoming, func(day images.ReclaimableDay) client.Reclaimable {
-			return client.Reclaimable{When: day.When, Bytes: day.Bytes, Repository: string(day.Largest)}
+			return client.Reclaimable{When: day.When, Bytes: day.Bytes, Untagged: day.Untagged, Repository: string(day.Largest)}
 		}),
 	}, nil
 }
@@ -83,9 +89,19 @@ func (c garbageCollection) getCollection(
 func (c garbageCollection) collect(
 	ctx context.Context, s *httpguard.Session, in client.CollectRequest,
 ) (client.Collected, error) {
+	scope := images.CollectUnreferenced
+	switch {
+	case in.Trash && in.Untagged:
+		return client.Collected{}, invalidf("untagged: can't be combined with trash; omit trash to remove both")
+	case in.Trash:
+		scope = images.CollectTrash
+	case in.Untagged:
+		scope = images.CollectUntagged
+	}
+
 	step := newStep(in.Stepwise, in.Resume)
 	since := c.state.AppliedIndex()
-	collected, err := c.changes.Collect(ctx, s.Who(), oci.Repo(in.Repository), in.Trash, step)
+	collected, err := c.changes.Collect(ctx, s.Who(), oci.Repo(in.Repository), scope, step)
 	if err != nil {
 		return client.Collected{}, err
 	}
@@ -108,7 +124,15 @@ func (c garbageCollection) collect(
 		}
 	}
 
-	return c.finish(ctx, s, collected, since)
+	response, err := c.finish(ctx, s, collected, since)
+	if err != nil || collected.Resume != "" || scope != images.CollectUnreferenced {
+		return response, err
+	}
+
+	// The collection may have removed the repository itself.
+	unused, err := c.catalog.Unused(ctx, s, oci.Repo(in.Repository), !s.MayPullAll())
+	response.Untagged = unused.Untagged
+	return response, images.IgnoreUnknown(err)
 }
 
 func warnOfKeptImages(s *httpguard.Session, collected images.Collected) {
@@ -117,6 +141,11 @@ func warnOfKeptImages(s *httpguard.Session, collected images.Collected) {
 	}
 	if more := collected.KeptCount - len(collected.Kept); more > 0 {
 		s.Warn(fmt.Sprintf("kept %d more; `pier image ls --untagged REPOSITORY` lists them", more))
+	}
+
+	for _, repo := range collected.Skipped[:min(len(collected.Skipped), len(collected.Kept))] {
+		s.Warn(fmt.Sprintf("left all of %s as it is for the sake of such images; finalize a pending upgrade with "+
+			"`pier cluster finalize`, or remove the other images with `pier image rm --purge`", repo))
 	}
 }
 
@@ -128,9 +157,16 @@ func (c garbageCollection) purge(
 		return client.Collected{}, err
 	}
 
+	repo := oci.Repo(in.Repository)
 	since := c.state.AppliedIndex()
 
-	collected, err := c.changes.Purge(ctx, s.Who(), oci.Repo(in.Repository), d)
+	// Afterwards, the state no longer says which tags the image had.
+	earlier, err := c.catalog.EarlierImages(repo, d)
+	if err != nil {
+		return client.Collected{}, err
+	}
+
+	collected, err := c.changes.Purge(ctx, s.Who(), repo, d)
 	if err != nil {
 		return client.Collected{}, err
 	}
@@ -138,7 +174,18 @@ func (c garbageCollection) purge(
 	if err := c.buckets.hurry(ctx, s, since, true); err != nil {
 		return client.Collected{}, err
 	}
-	return c.finish(ctx, s, collected, since)
+
+	response, err := c.finish(ctx, s, collected, since)
+	response.Earlier = clientEarlier(repo, c.catalog.Remaining(repo, earlier))
+	return response, err
+}
+
+func clientEarlier(repo oci.Repo, earlier images.Earlier) client.EarlierImages {
+	result := client.EarlierImages{Incomplete: earlier.Incomplete}
+	for _, d := range earlier.Digests {
+		result.Images = append(result.Images, images.Reference{Repo: repo, Digest: d}.String())
+	}
+	return result
 }
 
 // finish asks all nodes to remove the files of the collected blobs, and builds the response. Each node passes since to
@@ -215,7 +262,11 @@ func (c garbageCollection) why(
 	}
 
 	reasons, err := c.catalog.Why(ctx, s, in.Repository, short, pageSize)
-	return convertAll(reasons, func(reason images.Reason) client.Reason { return clientReason(s, reason) }), err
+	return clientReasons(s, reasons), err
+}
+
+func clientReasons(s *httpguard.Session, reasons []images.Reason) []client.Reason {
+	return convertAll(reasons, func(reason images.Reason) client.Reason { return clientReason(s, reason) })
 }
 
 func clientReason(s *httpguard.Session, reason images.Reason) client.Reason {
@@ -225,6 +276,7 @@ func clientReason(s *httpguard.Session, reason images.Reason) client.Reason {
 		Tags:       toStrings(reason.Tags),
 		Until:      reason.Until,
 		Pinned:     reason.Pinned,
+		KeptByRule: reason.KeptByRule,
 		Cached:     reason.Cached,
 		VouchesFor: reason.BorrowedBy.String(),
 		Unknown:    reason.Unknown,

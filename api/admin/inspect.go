@@ -60,6 +60,11 @@ func (rs Repositories) inspectImage(
 	}
 	image.Tags = toStrings(slices.DeleteFunc(tags, func(tag oci.Tag) bool { return s.HidesTag(repo, tag) }))
 
+	image.Untagged, err = rs.Outlook(ctx, s, repo, d)
+	if err != nil {
+		return client.Image{}, err
+	}
+
 	rs.addContents(ctx, &image, info, in.Platform)
 	if in.Platform != "" && in.Platform != image.Platform {
 		return client.Image{}, apierr.New(404, apierr.ManifestUnknown, "the image has no platform %.80q here; it has %s",

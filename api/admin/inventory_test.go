@@ -20,6 +20,7 @@ func TestInventoryClassifiesTheState(t *testing.T) {
 		"descriptions", "uploaded", "objects", "retired", "notices",
 		"names", "deleted", "repos", "manifests", "bodies", "tags", "moves", "tagged", "history", "unwanted", "pulls",
 		"blobs", "links", "needs", "referrers", "orphaned", "kinds", "leases", "due", "events", "large",
+		"untagged", "untaggedOrder", "dormant",
 		// These tables hold only bookkeeping data for the Raft log.
 		"meta", "proposers", "answers", "audit",
 	}

@@ -31,6 +31,7 @@ func (ps policies) routes() []route {
 		callRoute(client.RunPolicies, ps.runPolicies),
 		callRoute(client.TestPolicy, ps.testPolicy),
 		callRoute(client.ExplainPolicy, latest(ps.explainPolicy)),
+		callRoute(client.ExplainUntagged, latest(ps.explainUntagged)),
 	}
 }
 
@@ -184,6 +185,11 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 		return fsm.PutPolicy{}, invalid(err)
 	}
 
+	keepUntagged, err := in.UntaggedHours()
+	if err != nil {
+		return fsm.PutPolicy{}, invalid(err)
+	}
+
 	gate := fsm.ScanGate{
 		Tags:         pattern.NewTagList(in.ScannedTags...),
 		FailOn:       in.FailOn,
@@ -194,6 +200,7 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 	policy := fsm.Policy{
 		Pattern:       in.Pattern,
 		Undo:          undo,
+		KeepUntagged:  keepUntagged,
 		Immutable:     pattern.NewTagList(in.Immutable...),
 		Quota:         in.Quota,
 		KeepLast:      in.KeepLast,
@@ -242,6 +249,7 @@ func clientPolicy(p fsm.PolicyUse) client.Policy {
 		Pattern:       p.Pattern,
 		Namespace:     string(p.Namespace),
 		Undo:          client.FormatHours(p.Undo),
+		KeepUntagged:  client.FormatHours(p.KeepUntagged),
 		Immutable:     p.Immutable.Terms(),
 		Quota:         p.Quota,
 		KeepLast:      p.KeepLast,
@@ -393,7 +401,7 @@ func (ps policies) effect(
 		return client.PolicyEffect{}, err
 	}
 
-	after, _, err := ps.state.PoliciesWith(change.Now, change.Now.Pattern)
+	after, rules, err := ps.state.PoliciesWith(change.Now, change.Now.Pattern)
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
@@ -404,20 +412,30 @@ func (ps policies) effect(
 		return client.PolicyEffect{}, err
 	}
 
+	untagged, untaggedErr := ps.images.ForecastUntagged(ctx, s, change, withoutLists...)
+	if untaggedErr != nil && dryRun {
+		return client.PolicyEffect{}, untaggedErr
+	}
+
+	ruleChange := compareRules(s, change.Now.Pattern, before, after)
+	setsRetention := slices.ContainsFunc(ruleChange.Began, client.Rule.IsRetention)
+
 	fallbacks := ps.mirror.Upstreams().SignedUnder(change.Now)
 	if len(fallbacks) > 0 {
 		s.Warn(client.FallbackWarning(fallbacks...))
 	}
 
 	return client.PolicyEffect{
-		RuleChange:    compareRules(s, change.Now.Pattern, before, after),
+		RuleChange:    ruleChange,
 		Tags:          forecast.Tags,
 		Deletes:       forecast.Deletes,
 		DeletedAnyway: forecast.DeletedAnyway,
 		Checked:       forecast.Checked,
 		Blocks:        forecast.Blocks,
 		BlockedAnyway: forecast.BlockedAnyway,
-		Incomplete:    forecast.Incomplete || err != nil,
+		Untagged:      clientUntaggedLoss(untagged),
+		UntaggedStay:  setsRetention && ps.untaggedRule(change.Now.Pattern, rules).Period == client.Forever,
+		Incomplete:    forecast.Incomplete || untagged.Incomplete || err != nil || untaggedErr != nil,
 		Results:       convertAll(forecast.Decisions, clientDecision),
 		Unsigned:      convertAll(forecast.Unsigned, clientUnsignedTag),
 		Inversions:    convertAll(forecast.Inversions, clientInversion),
@@ -461,17 +479,21 @@ func clientInversion(inversion images.Inversion) client.Inversion {
 func (rs Repositories) rulesAfterRename(
 	s *httpguard.Session, in client.RepositoryRequest, readers client.ReadersRequest,
 ) (client.RuleChange, error) {
-	before, _, err := rs.state.PoliciesOf(oci.Repo(in.Repository))
+	before, oldRules, err := rs.state.PoliciesOf(oci.Repo(in.Repository))
 	if err != nil {
 		return client.RuleChange{}, err
 	}
 
-	after, _, err := rs.state.PoliciesOf(oci.Repo(in.To))
+	after, newRules, err := rs.state.PoliciesOf(oci.Repo(in.To))
 	if err != nil {
 		return client.RuleChange{}, err
 	}
 
 	change := compareRules(s, in.To, before, after)
+	if hours := newRules.UntaggedHours(); hours < oldRules.UntaggedHours() {
+		change.UntaggedLimit = client.FormatHours(hours)
+	}
+
 	change.NewReaders, err = s.NewReaders(readers)
 	return change, err
 }

@@ -66,6 +66,26 @@ func (rs Repositories) Preview(
 	return p.result, err
 }
 
+// PreviewWithEarlier is like Preview, but also searches for the earlier images that a purge would leave.
+func (rs Repositories) PreviewWithEarlier(
+	ctx context.Context, s *httpguard.Session, in client.PreviewRequest,
+) (client.Preview, error) {
+	preview, err := rs.Preview(ctx, s, in)
+	if err != nil {
+		return client.Preview{}, err
+	}
+
+	repo := oci.Repo(in.Repository)
+	digests := strings.Fields(in.Digests)
+	if len(digests) != 1 || in.Tag != "" || !s.MayAdmin(repo) {
+		return preview, nil
+	}
+
+	earlier, err := rs.images.Catalog.EarlierImages(repo, digest.Digest(digests[0]))
+	preview.Earlier = clientEarlier(repo, earlier)
+	return preview, err
+}
+
 // addLostSignatures adds the tags that would lose a signature with the given images. Only callers who may delete are
 // told, because others might not be allowed to see those images.
 func (rs Repositories) addLostSignatures(

@@ -39,7 +39,7 @@ func (rs Repositories) routes() []route {
 		callRoute(client.InspectImage, latest(rs.inspectImage)),
 		callRoute(client.TagHistory, latest(rs.tagHistory)),
 		callRoute(client.SetTags, latest(rs.setTags)),
-		callRoute(client.PreviewChange, latest(rs.Preview)),
+		callRoute(client.PreviewChange, latest(rs.PreviewWithEarlier)),
 		callRoute(client.ListCompanions, latest(rs.listCompanions)),
 		callRoute(client.DeleteImages, rs.deleteImages),
 		callRoute(client.RestoreTags, rs.restoreTags),
@@ -104,21 +104,28 @@ func (rs Repositories) describe(s *httpguard.Session, name oci.Repo, withReclaim
 
 		AttachmentTags: min(attachmentTags, info.Tags), // Tags may have been pushed since info was read.
 	}
+
+	repository.Reclaimable = client.NotComputed
+	repository.Untagged = client.NotComputed
 	if !withReclaimable {
-		repository.Reclaimable = client.NotComputed
 		return repository, nil
 	}
 
-	amounts, err := rs.state.Reclaimable(name)
-	for _, amount := range amounts {
-		repository.Reclaimable += amount.Bytes
-
-		// Leaving shared blobs out would reveal that repositories which the caller can't see have them.
-		if amount.Shared > 0 && !s.MayPullAll() {
-			repository.Reclaimable += amount.Shared
-		}
+	unused, err := rs.Unused(s, name)
+	repository.Reclaimable = unused.Reclaimable
+	if s.MayPush(name) {
+		repository.Untagged = unused.Untagged
 	}
 	return repository, err
+}
+
+// Unused returns how much space the images without a tag take in a repository. It reads the whole repository if that
+// has changed, and fails only if the state can't be read.
+func (rs Repositories) Unused(s *httpguard.Session, name oci.Repo) (fsm.UnusedSpace, error) {
+	amounts, err := rs.state.Reclaimable(name)
+
+	// Leaving shared blobs out would reveal that repositories which the caller can't see have them.
+	return fsm.SumUnused(amounts, !s.MayPullAll()), err
 }
 
 // Origin returns the name of the upstream that a repository is mirrored from, and the repository's name at that

@@ -87,8 +87,8 @@ var responses = []struct {
 	{fsm.ErrNotMirrored, 503, Unavailable, retrySoon, "the upstream of this repository has just changed; try again"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},
 	{fsm.ErrQuota, 403, Denied, 0,
-		"the repository has reached its quota; delete images and have an administrator run `pier storage gc --now`, or " +
-			"raise the quota"},
+		"the repository has reached its quota; raise the quota, or delete images and have an administrator or owner run " +
+			"`pier storage gc --now` for the repository; `pier storage gc --now --untagged` also removes replaced images"},
 	{fsm.ErrHeld, 409, Conflict, 0,
 		"a backup is running and needs all images; try again when it has ended, or in 10 minutes if it was killed"},
 	{fsm.ErrCommandInvalid, 400, Invalid, 0, "a value in this request is out of range"},
@@ -140,7 +140,8 @@ var responses = []struct {
 	{disk.ErrNoInodes, 408, Unavailable, retryMuchLater,
 		"the disk of this node is full: it has run out of inodes; delete files or push to another node"},
 	{disk.ErrNoSpace, 408, Unavailable, retryMuchLater,
-		"the disk of this node is full; free space or push to another node"},
+		"the disk of this node is full; push to another node, or free space with `pier storage gc --now`; " +
+			"`pier storage gc --now --untagged` also removes replaced images"},
 	{blobsync.ErrLost, 503, Unavailable, retrySoon,
 		"the disk of this node lost the upload; start it again, preferably on another node"},
 	{disk.ErrFaulty, 408, Unavailable, retryMuchLater,

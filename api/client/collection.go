@@ -22,6 +22,9 @@ type Collection struct {
 	TotalFreed int64 `json:"total_freed"`
 	// Next lists the upcoming removals, earliest first.
 	Next []Reclaimable `json:"next"`
+	// Untagged is the size of the untagged images that the `keep_untagged` rule keeps, in bytes. Those that it keeps
+	// for a limited time are also part of `next`.
+	Untagged int64 `json:"untagged"`
 }
 
 // Reclaimable describes content that garbage collection will remove, unless clients use it again first.
@@ -30,6 +33,8 @@ type Reclaimable struct {
 	When time.Time `json:"when"`
 	// Bytes is the total size of the content, in bytes.
 	Bytes int64 `json:"bytes"`
+	// Untagged is the part of `bytes` that the `keep_untagged` rule keeps until then.
+	Untagged int64 `json:"untagged,omitempty"`
 	// Repository is the repository that holds the largest share of the content.
 	Repository string `json:"repository"`
 }
@@ -40,6 +45,8 @@ type CollectRequest struct {
 	Repository string `json:"repository,omitempty" api:"nonempty"`
 	// Trash limits garbage collection to content that is in the trash.
 	Trash bool `json:"trash,omitempty"`
+	// Untagged also removes the untagged images that the `keep_untagged` rule keeps. It can't be combined with `trash`.
+	Untagged bool `json:"untagged,omitempty"`
 	// Stepwise makes the call return after a few seconds, with `resume` in the response if work remains.
 	Stepwise bool `json:"stepwise,omitempty"`
 	// Resume is the `resume` of the previous response. The other fields must be the same as in that request.
@@ -49,10 +56,14 @@ type CollectRequest struct {
 func (r CollectRequest) repo() string { return r.Repository }
 
 func (r CollectRequest) target() string {
+	target := r.Repository
 	if r.Trash {
-		return r.Repository + " trash"
+		target += " trash"
 	}
-	return r.Repository
+	if r.Untagged {
+		target += " untagged"
+	}
+	return target
 }
 
 // PurgeRequest selects an image to remove permanently. The image may be in the trash.
@@ -85,8 +96,22 @@ type Collected struct {
 	// Kept names up to ten untagged images, as `REPOSITORY@DIGEST`, that a garbage collection has left because they are
 	// still needed. The response's warnings say why.
 	Kept []string `json:"kept,omitempty"`
+	// Untagged is the size of the untagged images that a garbage collection has left because the `keep_untagged` rule
+	// keeps them, in bytes. Only the last step sets it, and not if the request sets `trash` or `untagged`.
+	Untagged int64 `json:"untagged,omitempty"`
+	// Earlier lists the images that remain although a purged tag once pointed at them.
+	Earlier EarlierImages `json:"earlier,omitzero"`
 	// Resume is set if a stepwise garbage collection hasn't finished. Each response counts only its own step.
 	Resume string `json:"resume,omitempty"`
+}
+
+// EarlierImages lists the other images that a tag has pointed at. They may contain the secret that a purge is meant to
+// remove.
+type EarlierImages struct {
+	// Images names up to 1,000 images as `REPOSITORY@DIGEST`. They may be untagged, have other tags, or be in the trash.
+	Images []string `json:"images,omitempty"`
+	// Incomplete is true if there may be more, because the repository has too many untagged images to search them all.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // Reason is one reason why a blob or a manifest hasn't been garbage collected.
@@ -99,10 +124,13 @@ type Reason struct {
 	// Tags lists up to three tags that point at the last manifest in the path.
 	Tags []string `json:"tags,omitempty"`
 	// Until is when the content will be removed or, if something else keeps it, the last manifest in the path. It is
-	// omitted if that manifest is tagged, or stays because it is attached to an image.
+	// omitted if that manifest is tagged, is kept forever, or stays because it is attached to an image.
 	Until time.Time `json:"until,omitzero"`
 	// Pinned is set instead of `until` if an import has pinned that manifest, which then stays until it is deleted.
 	Pinned bool `json:"pinned,omitempty"`
+	// KeptByRule is true if the `keep_untagged` rule keeps that manifest. Without `until`, there is no date for its
+	// removal.
+	KeptByRule bool `json:"kept_by_rule,omitempty"`
 	// Cached is true if a pull-through cache keeps the content although it has no tag. `until` is then years away.
 	Cached bool `json:"cached,omitempty"`
 	// VouchesFor is set instead of `until` if that manifest is an index from which a tagged platform borrows a signature,
@@ -130,6 +158,7 @@ var (
 	GetCollection = Call[CollectionRequest, Collection]{Path: "/collection", Right: AdminUnlessOpen, Read: true}
 
 	// Collect runs garbage collection immediately, ignoring grace periods. The removed content can't be restored.
+	// The images that the `keep_untagged` rule keeps stay, unless the request sets `untagged`.
 	Collect = Call[CollectRequest, Collected]{
 		Path:   "/collection/now",
 		Right:  MayAdmin,
@@ -137,7 +166,8 @@ var (
 		Target: CollectRequest.target,
 	}
 
-	// Purge permanently removes an image, along with the blobs that no other image uses.
+	// Purge permanently removes an image, along with the blobs that no other image uses. The earlier images of its
+	// tags remain, and the response lists them.
 	Purge = Call[PurgeRequest, Collected]{
 		Path:   "/images/purge",
 		Right:  MayAdmin,

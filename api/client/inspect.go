@@ -28,6 +28,9 @@ type Image struct {
 	Kind string `json:"kind"`
 	// Tags lists the tags that point at the image.
 	Tags []string `json:"tags"`
+	// Untagged says what keeps an image that has no tag, or when it will be removed. It is omitted unless the caller may
+	// push.
+	Untagged Outlook `json:"untagged,omitzero"`
 	// Bytes is the size of the image with all its platforms.
 	Bytes int64 `json:"bytes"`
 	// Stored is when the image arrived in this repository.

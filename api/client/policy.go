@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,10 +16,11 @@ import (
 
 // Policy sets rules for the repositories that match a pattern. If several policies match a repository, all their quotas
 // apply. For any other rule that several of them set, the policy with the longest pattern wins. The policies of a
-// namespace can tighten those of the administrators, but never loosen them. The four `keep_` fields form a retention
-// rule for all tags, and `retention` holds rules for some tags. A tag that a rule selects is deleted unless any rule
-// keeps it, or it is immutable or in use. A response omits the rules that aren't set. In a request, `false` or an empty
-// `trust` removes its rule. Any other empty or zero rule is refused; name it in `unset` instead.
+// namespace can tighten those of the administrators, but never loosen them. `keep_last`, `keep_versions`,
+// `keep_used` and `keep_tags` form a retention rule for all tags, and `retention` holds rules for some tags. A tag that
+// a rule selects is deleted unless any rule keeps it, or it is immutable or in use. A response omits the rules that
+// aren't set. In a request, `false` or an empty `trust` removes its rule. Any other empty or zero rule is refused; name
+// it in `unset` instead.
 type Policy struct {
 	// Pattern is a repository name, `PREFIX/**` or `**`. Policies accept no other wildcards.
 	Pattern string `json:"pattern"`
@@ -28,6 +30,10 @@ type Policy struct {
 	// Undo is how long deleted and replaced images can be restored, such as `14d`. It is rounded down to whole hours,
 	// and must be at least `1h`.
 	Undo string `json:"undo,omitempty"`
+	// KeepUntagged is how long an image is kept after a push has replaced it, after it was pushed by digest, or after
+	// its last pull: `forever`, which is the default, or a duration of at least `1h`, such as `30d`. The image stays at
+	// least for the undo period. The rule doesn't apply to mirrored repositories.
+	KeepUntagged string `json:"keep_untagged,omitempty"`
 	// Immutable lists tag patterns. A matching tag can't be moved to another image.
 	Immutable []string `json:"immutable,omitempty"`
 	// Quota limits the combined size of the matching repositories, in bytes.
@@ -151,8 +157,9 @@ type PolicyTest struct {
 
 // RuleNames lists the names of all policy rules, in display order.
 var RuleNames = []string{
-	"undo", "immutable", "quota", "keep-last", "keep-versions", "keep-used", "keep-tags", "sparse-indexes",
-	"signers", "signed-tags", "scanned-tags", "fail-on", "fixable", "allow-unknown", "trust", "max-scan-age",
+	"undo", "keep-untagged", "immutable", "quota", "keep-last", "keep-versions", "keep-used", "keep-tags",
+	"sparse-indexes", "signers", "signed-tags", "scanned-tags", "fail-on", "fixable", "allow-unknown", "trust",
+	"max-scan-age",
 }
 
 // Rule is one rule of a policy, formatted for display.
@@ -208,6 +215,7 @@ func RulesOf(policies ...Policy) []Rule {
 		}
 
 		add("undo", p.Undo != "", p.Undo)
+		add("keep-untagged", p.KeepUntagged != "", p.KeepUntagged)
 		add("immutable", len(p.Immutable) > 0, p.Immutable...)
 		add("quota", p.Quota > 0, units.FormatSize(p.Quota))
 		add("keep-last", p.KeepLast > 0, strconv.Itoa(p.KeepLast))
@@ -270,6 +278,8 @@ type RuleChange struct {
 	Ended []Rule `json:"ended,omitempty"`
 	// Began lists the rules that newly apply.
 	Began []Rule `json:"began,omitempty"`
+	// UntaggedLimit is how long a renamed or restored repository keeps untagged images, if its old name kept them longer.
+	UntaggedLimit string `json:"untagged_limit,omitempty"`
 	// NewReaders says who gains access to a repository that is renamed or restored. It is omitted if nobody does.
 	NewReaders NewReaders `json:"new_readers,omitzero"`
 }
@@ -338,7 +348,12 @@ type PolicyEffect struct {
 	Deletes int `json:"deletes"`
 	// DeletedAnyway is the part of `deletes` that the current policies delete too. Only `/policy/test` fills it in.
 	DeletedAnyway int `json:"deleted_anyway,omitempty"`
-	// Incomplete is true if not all tags could be evaluated, so the counts may be too low.
+	// Untagged describes the untagged images that the change removes earlier. It is omitted if there are none.
+	Untagged UntaggedLoss `json:"untagged,omitzero"`
+	// UntaggedStay is true if a retention rule begins to apply, while replaced images and those that were pushed by
+	// digest are kept forever.
+	UntaggedStay bool `json:"untagged_stay,omitempty"`
+	// Incomplete is true if not all tags or untagged images could be evaluated, so the counts may be too low.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Results lists the first 1,000 tags to be kept and the first 1,000 to be deleted. Only `/policy/test` fills it in.
 	Results []PolicyResult `json:"results"`
@@ -426,6 +441,26 @@ func (p Policy) Hours() (undo, keepUsed uint32, err error) {
 // ScanHours is like Hours, for MaxScanAge.
 func (p Policy) ScanHours() (uint32, error) { return parseHours("max-scan-age", p.MaxScanAge) }
 
+// Forever is the value of Policy.KeepUntagged that sets no limit, and ForeverHours is its stored form.
+const (
+	Forever      = "forever"
+	ForeverHours = math.MaxUint32
+)
+
+// UntaggedHours is like Hours, for KeepUntagged.
+func (p Policy) UntaggedHours() (uint32, error) {
+	if p.KeepUntagged == Forever {
+		return ForeverHours, nil
+	}
+
+	hours, err := parseHours("keep-untagged", p.KeepUntagged)
+	if err != nil {
+		const want = "want forever, or a duration of at least 1h, such as 30d"
+		return 0, model.Blamef("keep-untagged", fmt.Errorf("keep-untagged %q: %s", p.KeepUntagged, want), want)
+	}
+	return hours, nil
+}
+
 func parseHours(rule, text string) (uint32, error) {
 	if text == "" {
 		return 0, nil
@@ -440,11 +475,14 @@ func parseHours(rule, text string) (uint32, error) {
 	return uint32(duration / time.Hour), nil
 }
 
-// FormatHours formats a number of hours as a duration string for Policy.Undo or Policy.KeepUsed. It returns an empty
-// string for 0.
+// FormatHours formats a number of hours as a duration string for a rule such as Policy.Undo. It returns an empty
+// string for 0, and Forever for ForeverHours.
 func FormatHours(hours uint32) string {
-	if hours == 0 {
+	switch hours {
+	case 0:
 		return ""
+	case ForeverHours:
+		return Forever
 	}
 
 	return units.FormatDuration(time.Duration(hours) * time.Hour)

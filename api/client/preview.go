@@ -66,6 +66,9 @@ type Preview struct {
 	// MayLoseSignature has the digests of the images for which that is unknown, because not all of their signatures can
 	// be read.
 	MayLoseSignature []string `json:"may_lose_signature,omitempty"`
+	// Earlier lists the images that a purge would leave, although its tags once pointed at them. It is set only if the
+	// request selects one image, and the caller may purge it.
+	Earlier EarlierImages `json:"earlier,omitzero"`
 }
 
 // Add counts an entry, and lists it unless MaxAffected entries that matter at least as much are listed already.

@@ -211,7 +211,8 @@ func newBlobRequest(repo string, blob model.Blob, open func() (io.ReadCloser, er
 
 // PushManifest uploads a manifest, and tags it if push.Tag is set. If the repository lacks content that the manifest
 // references, PushManifest returns an *Error with status 400. If the tag doesn't currently point at push.Replaces, the
-// status is 412. If the manifest was stored but the cluster can't apply push.Keep, the status is 409.
+// status is 412. If the manifest was stored but the cluster can't apply push.Keep, the status is 409. If it was
+// stored without push.Origin, the error is model.ErrOriginIgnored.
 func (c *Client) PushManifest(ctx context.Context, repo string, push model.ManifestPush) error {
 	resp, err := c.sendWithRetries(ctx, newManifestRequest(repo, push))
 
@@ -227,9 +228,12 @@ func (c *Client) PushManifest(ctx context.Context, repo string, push model.Manif
 		return &Error{
 			Status: http.StatusConflict,
 			Code:   "UNSUPPORTED",
-			Message: "the image was stored, but will expire; give it a tag, or try again with the admin " +
-				"permission on the repository",
+			Message: "the image was stored, but not pinned, so it may expire; give it a tag, or try again with the " +
+				"admin permission on the repository",
 		}
+	}
+	if push.Origin.Cause != "" && resp.Header.Get(model.HeaderCause) == "" {
+		return model.ErrOriginIgnored
 	}
 	return nil
 }
@@ -254,6 +258,10 @@ func newManifestRequest(repo string, push model.ManifestPush) registryRequest {
 	}
 	if push.Keep {
 		request.header.Set(model.HeaderKeep, "true")
+	}
+	if push.Origin.Cause != "" {
+		request.header.Set(model.HeaderCause, push.Origin.Cause)
+		request.header.Set(model.HeaderFormerTag, push.Origin.FormerTag)
 	}
 
 	if push.Tag == "" {

@@ -22,10 +22,13 @@ type Repository struct {
 	Manifests uint64 `json:"manifests"`
 	// Bytes is the total size of the repository's blobs and manifests in bytes, including those in its trash.
 	Bytes int64 `json:"bytes"`
-	// Reclaimable is the size of the unreferenced content that garbage collection will remove, in bytes. It is -1
+	// Reclaimable is the size of the unreferenced content that only a grace period keeps, in bytes. It is -1
 	// unless the request sets `reclaimable`. Blobs that other repositories also have are left out if the caller may pull
 	// from all repositories.
 	Reclaimable int64 `json:"reclaimable"`
+	// Untagged is the size of the untagged images that the `keep_untagged` rule keeps, in bytes. It is computed like
+	// `reclaimable`, which doesn't include it. It is -1 unless the request sets `reclaimable` and the caller may push.
+	Untagged int64 `json:"untagged"`
 	// Pushed is when the newest tag was pushed; imported tags keep their original time. In a repository without tags,
 	// it is the time of the last push, if there has been one.
 	Pushed time.Time `json:"pushed,omitzero"`
@@ -39,7 +42,7 @@ type RepositoriesRequest struct {
 	Pattern string `json:"pattern,omitempty" api:"nonempty"`
 	// After is the `next` cursor of the previous page. Omit it for the first page.
 	After string `json:"after,omitempty"`
-	// Reclaimable computes each repository's reclaimable size, which makes the call slower.
+	// Reclaimable computes each repository's `reclaimable` and `untagged`, which makes the call slower.
 	Reclaimable bool `json:"reclaimable,string,omitempty"`
 }
 
@@ -177,7 +180,7 @@ type Move struct {
 	// Gone is true if the image has been removed permanently.
 	Gone bool `json:"gone,omitempty"`
 	// Until is the earliest time at which garbage collection may remove the image. It is set only for unreferenced
-	// images.
+	// images, and omitted for those that are kept forever.
 	Until time.Time `json:"until,omitzero"`
 }
 

@@ -76,21 +76,25 @@ func (p Policy) ScopedTo(tags []string) RetentionRule {
 	}
 }
 
+// IsRetention reports whether the rule is a part of a retention rule.
+func (r Rule) IsRetention() bool {
+	return slices.Contains(KeepNames, r.Name) || r.Name == "keep-aliases"
+}
+
 // NeedsConfirmation reports whether a change that TestPolicy has previewed deletes or blocks tags that the current
-// policies don't. If the preview is incomplete, any change of the rules might do so.
+// policies don't, or removes untagged images earlier. If the preview is incomplete, any change of the rules might.
 func (e PolicyEffect) NeedsConfirmation() bool {
 	isUncertain := e.Incomplete && len(e.Began)+len(e.Ended) > 0
-	return isUncertain || e.Deletes > e.DeletedAnyway || e.Blocks > e.BlockedAnyway
+	return isUncertain || e.Deletes > e.DeletedAnyway || e.Blocks > e.BlockedAnyway || e.Untagged.Total() > 0
 }
 
 // MayDelete reports whether retention could delete more tags after the change. It considers only the rules, and is
 // meant for the changes that TestPolicy can't preview.
 func (c RuleChange) MayDelete() bool {
-	isRetention := func(rule Rule) bool { return strings.HasPrefix(rule.Name, "keep-") }
-	keepsTags := func(rule Rule) bool { return isRetention(rule) || rule.Name == "immutable" }
+	keepsTags := func(rule Rule) bool { return rule.IsRetention() || rule.Name == "immutable" }
 
-	hasRetention := slices.ContainsFunc(RulesOf(c.Policies...), isRetention)
-	return hasRetention && (slices.ContainsFunc(c.Began, isRetention) || slices.ContainsFunc(c.Ended, keepsTags))
+	hasRetention := slices.ContainsFunc(RulesOf(c.Policies...), Rule.IsRetention)
+	return hasRetention && (slices.ContainsFunc(c.Began, Rule.IsRetention) || slices.ContainsFunc(c.Ended, keepsTags))
 }
 
 // MayBlock reports whether images need a further signature after the change.

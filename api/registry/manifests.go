@@ -161,6 +161,16 @@ func (h *manifests) store(
 		push.Keep = mayKeep
 	}
 
+	if cause := r.Header.Get(model.HeaderCause); cause != "" {
+		maySet, err := h.images.Manifests.MaySetOrigin(r.Context(), s.Who(), rt.repo)
+		if err != nil {
+			return err
+		}
+		if maySet {
+			push.Origin = model.Origin{Cause: cause, FormerTag: r.Header.Get(model.HeaderFormerTag)}
+		}
+	}
+
 	result, err := h.images.Manifests.Put(r.Context(), s.Who(), rt.reference(), push)
 	if err != nil {
 		return err
@@ -170,6 +180,9 @@ func (h *manifests) store(
 	header.Set("ETag", etag(result.Digest))
 	if push.Keep {
 		header.Set(model.HeaderKeep, "true")
+	}
+	if push.Origin.Cause != "" {
+		header.Set(model.HeaderCause, push.Origin.Cause)
 	}
 	if result.Subject != "" {
 		header.Set(headerSubject, result.Subject.String())

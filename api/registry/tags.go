@@ -8,7 +8,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access/httpguard"
+	"pier/fsm"
 	"pier/images"
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -23,8 +25,10 @@ type tagList struct {
 }
 
 type untaggedImage struct {
-	// Expires tells an importer not to pin the image, because it is only waiting for garbage collection.
+	// Expires tells an importer not to pin the image, because garbage collection is going to remove it.
 	Expires bool `json:"expires,omitempty"`
+	// Origin is empty until the upgrade to fsm.UntaggedLevel is finalized.
+	model.Origin
 }
 
 // getTags lists a repository's tags in byte order. For a mirrored repository, the list includes the upstream's tags.
@@ -75,17 +79,42 @@ func (h *base) getUntagged(repo oci.Repo, s *httpguard.Session, p page) (tagList
 		return tagList{}, "", err
 	}
 
+	_, rules, err := h.state.PoliciesOf(repo)
+	if err != nil {
+		return tagList{}, "", err
+	}
+
 	list.Manifest = make(map[digest.Digest]untaggedImage)
 	for _, d := range untagged {
-		kept, err := h.state.IsKept(repo, d)
+		list.Manifest[d], err = h.describeUntagged(repo, d, rules, usage)
 		if err != nil {
 			return tagList{}, "", err
 		}
-
-		inUse := len(usage.Of(repo, "", d)) > 0
-		list.Manifest[d] = untaggedImage{Expires: !kept && !inUse}
 	}
 	return list, string(next), nil
+}
+
+func (h *base) describeUntagged(
+	repo oci.Repo, d digest.Digest, rules fsm.Policy, usage images.Usage,
+) (untaggedImage, error) {
+	isKept, err := h.state.IsKept(repo, d)
+	if err != nil {
+		return untaggedImage{}, err
+	}
+
+	record, err := h.state.StatUntagged(repo, d)
+	if err != nil {
+		return untaggedImage{}, err
+	}
+
+	staysForever := record.IsCovered && rules.KeepsUntaggedForever()
+	isInUse := len(usage.Of(repo, "", d)) > 0
+
+	image := untaggedImage{Expires: !isKept && !staysForever && !isInUse}
+	if h.state.Level() >= fsm.UntaggedLevel {
+		image.Origin = record.Origin()
+	}
+	return image, nil
 }
 
 // localTags reads a page of tags from the local state, leaving out those that the caller must not see. If another page

@@ -61,7 +61,12 @@ func (r Records) advanceUpgrade(ctx context.Context) error {
 		return nil
 	}
 
-	err = r.proposeWhile(ctx, upgrade, fsm.Finalize{To: r.Level})
+	finalize, err := r.State.FinalizeCommand(r.Level)
+	if err != nil {
+		return err
+	}
+
+	err = r.proposeWhile(ctx, upgrade, finalize)
 	if errors.Is(err, model.ErrNeedsUpgrade) {
 		return nil // A member hasn't recorded its start yet, and will finalize the upgrade when it does.
 	}

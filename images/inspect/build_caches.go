@@ -9,8 +9,6 @@ import (
 	"pier/internal/oci"
 )
 
-const cacheConfigType = "application/vnd.buildkit.cacheconfig.v0"
-
 // asBuildCache reports whether m is a cache that BuildKit has exported, and returns it with Config and Layers set. The
 // older form of a cache is an index, which lists those blobs in place of manifests.
 func (m Manifest) asBuildCache() (Manifest, bool) {
@@ -19,7 +17,7 @@ func (m Manifest) asBuildCache() (Manifest, bool) {
 
 	for _, entry := range m.Manifests {
 		switch {
-		case entry.MediaType == cacheConfigType:
+		case entry.MediaType == oci.TypeBuildCacheConfig:
 			cache.Config = entry.Descriptor
 		case strings.Contains(entry.MediaType, ".tar"):
 			cache.Layers = append(cache.Layers, entry.Descriptor)
@@ -27,7 +25,7 @@ func (m Manifest) asBuildCache() (Manifest, bool) {
 			return Manifest{}, false
 		}
 	}
-	return cache, cache.Config.MediaType == cacheConfigType
+	return cache, cache.Config.MediaType == oci.TypeBuildCacheConfig
 }
 
 // IsBuildCache reports whether a stored manifest is a BuildKit cache, in either form. It returns ErrUnreadable if the
@@ -72,7 +70,7 @@ func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest, limit int64) (in
 
 func measureBuildCache(body []byte) (int64, error) {
 	// Most manifests are images, which needn't be decoded.
-	if !bytes.Contains(body, []byte(cacheConfigType)) {
+	if !bytes.Contains(body, []byte(oci.TypeBuildCacheConfig)) {
 		return 0, nil
 	}
 

@@ -138,13 +138,6 @@ func (v Display) AttachedTo(tag oci.Tag, d digest.Digest) (subject digest.Digest
 	return manifest.Subject.Digest, describeReferrer(referrer).Kind
 }
 
-// statementTypes are the layer types of the signatures and attestations that cosign 2 and BuildKit write.
-var statementTypes = []string{
-	"application/vnd.dev.cosign.simplesigning.v1+json",
-	"application/vnd.dsse.envelope.v1+json",
-	"application/vnd.in-toto+json",
-}
-
 // LooksAttached recognizes an attachment that names no subject, and that has lost the tag or the index that tied it to
 // its image. That happens whenever cosign 2 adds a signature, or a client rewrites its index of referrers.
 func (v Display) LooksAttached(d digest.Digest) bool {
@@ -155,6 +148,6 @@ func (v Display) LooksAttached(d digest.Digest) bool {
 		return !slices.ContainsFunc(manifest.Manifests, lacksSubject)
 	}
 
-	isOtherContent := func(layer oci.Descriptor) bool { return !slices.Contains(statementTypes, layer.MediaType) }
+	isOtherContent := func(layer oci.Descriptor) bool { return !oci.IsStatementType(layer.MediaType) }
 	return len(manifest.Layers) > 0 && !slices.ContainsFunc(manifest.Layers, isOtherContent)
 }

@@ -74,7 +74,7 @@ func (r *Repository) newResolution(m remote.Manifest, err error) resolution {
 		return r.newResolution(m, forbid("the tag has moved at the upstream, but a policy makes it immutable"))
 	case errors.Is(err, fsm.ErrQuota):
 		return r.newResolution(m, forbid("%s has reached its quota, and no cached layers can be evicted; "+
-			"delete images or raise the quota", r.name))
+			"raise the quota, or delete images and run `pier storage gc --now --untagged`", r.name))
 	case fromUpstream:
 		result.Failure = failure
 	case errors.Is(err, remote.ErrNotFound):

@@ -87,18 +87,10 @@ func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command
 		return nil, err
 	}
 
-	if traits.Has(fsm.WaitsForAllNodes) && ctx.Value(noWaitingKey{}) == nil {
+	if traits.Has(fsm.WaitsForAllNodes) {
 		_ = p.Cluster.WaitAppliedEverywhere(ctx, index) // The command has succeeded even if some nodes lag behind.
 	}
 	return result, nil
-}
-
-type noWaitingKey struct{}
-
-// WithoutWaitingForAllNodes returns a context under which Propose ignores the trait fsm.WaitsForAllNodes. One node that
-// is down would otherwise delay each command of a long series. The caller has to wait for all nodes at the end.
-func WithoutWaitingForAllNodes(ctx context.Context) context.Context {
-	return context.WithValue(ctx, noWaitingKey{}, true)
 }
 
 // checkLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use a command: every member

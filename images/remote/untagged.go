@@ -20,22 +20,28 @@ import (
 // Pier sends it for the query untagged=true.
 type manifestPage struct {
 	Manifest map[string]struct {
-		Tag     []string
-		Expires bool // Only Pier sends this field.
+		Tag []string
+		UntaggedManifest
 	}
 	Withheld bool // Only Pier sends this field.
 }
 
-// Untagged maps each untagged manifest of a repository to whether the registry is going to garbage collect it. It fails
-// with ErrNotFound if the registry has no such list, as most don't, with model.ErrUntaggedWithheld if the user may not
-// see the list, and otherwise with an *Error.
-func (c *Client) Untagged(ctx context.Context, repo string) (map[digest.Digest]bool, error) {
-	expires := make(map[digest.Digest]bool)
+// UntaggedManifest is what a registry says about an untagged manifest. Only Pier sends these fields.
+type UntaggedManifest struct {
+	// Expires reports whether the registry is going to garbage collect the manifest.
+	Expires bool
+	model.Origin
+}
+
+// Untagged returns the untagged manifests of a repository. It fails with ErrNotFound if the registry has no such list,
+// as most don't, with model.ErrUntaggedWithheld if the user may not see the list, and otherwise with an *Error.
+func (c *Client) Untagged(ctx context.Context, repo string) (map[digest.Digest]UntaggedManifest, error) {
+	untagged := make(map[digest.Digest]UntaggedManifest)
 	var page manifestPage
 
 	add := eachEntry(func(entry string) {
 		if d, err := oci.ParseDigest(entry); err == nil && len(page.Manifest[entry].Tag) == 0 {
-			expires[d] = page.Manifest[entry].Expires
+			untagged[d] = page.Manifest[entry].UntaggedManifest
 		}
 	})
 
@@ -60,7 +66,7 @@ func (c *Client) Untagged(ctx context.Context, repo string) (map[digest.Digest]b
 		query = next
 	}
 
-	return expires, nil
+	return untagged, nil
 }
 
 // readManifestPage returns one page, and the query for the next page if there is one.

@@ -85,8 +85,8 @@ func isFatal(err error) bool {
 
 // classify wraps an error from the cluster in a fatalError, unless the error is nil or affects only one image.
 func classify(err error) error {
-	if err == nil {
-		return nil
+	if err == nil || errors.Is(err, model.ErrOriginIgnored) {
+		return err
 	}
 
 	status := statusOf(err)

@@ -172,14 +172,15 @@ func (r *registry) Untagged(ctx context.Context, repo string) ([]Image, error) {
 		return r.listedUntagged(ctx, repo)
 	}
 
-	expires, err := r.client.Untagged(remote.InBackground(ctx), repo)
+	untagged, err := r.client.Untagged(remote.InBackground(ctx), repo)
 	if errors.Is(err, remote.ErrNotFound) || remote.IsRefusal(err) {
 		return nil, errors.ErrUnsupported
 	}
 
-	images := imagesOfDigests(slices.Collect(maps.Keys(expires)))
+	images := imagesOfDigests(slices.Collect(maps.Keys(untagged)))
 	for i, image := range images {
-		images[i].Expires = expires[image.Digest]
+		images[i].Expires = untagged[image.Digest].Expires
+		images[i].Origin = untagged[image.Digest].Origin
 	}
 	return images, r.convertError(ctx, err)
 }

@@ -50,8 +50,9 @@ type contents struct {
 	// complete holds the manifests whose references have all been copied. The channel is closed once their referrers
 	// have been copied too.
 	complete memo[chan struct{}]
-	parts    memo[struct{}] // see noteParts
-	attached memo[struct{}] // the manifests that have a subject
+	parts    memo[struct{}]     // see noteParts
+	attached memo[struct{}]     // the manifests that have a subject
+	origins  memo[model.Origin] // see noteOrigins
 
 	failedListings  atomic.Int64 // how many listings of referrers in a row have failed
 	refusedListings atomic.Int64 // how many in a row have ended with remote.ErrReferrersRefused
@@ -296,6 +297,8 @@ type startedImage struct {
 // copyImages copies images concurrently. It sets each tag as early as possible, so that an interruption loses little,
 // but in the given order, because that order decides which of two tags with the same time is newer.
 func (r *repository) copyImages(ctx context.Context, images []Image) {
+	r.noteOrigins(images)
+
 	queue := make(chan startedImage, maxWaiting)
 	go r.startImages(ctx, images, queue)
 
@@ -492,7 +495,15 @@ func (r *repository) pushManifest(ctx context.Context, push model.ManifestPush, 
 	}
 
 	push.Sparse = missingChild != "" && r.partial != NoPartialImages
+	if push.Tag == "" {
+		push.Origin = r.origins.get(push.Digest)
+	}
+
 	err := r.to.PushManifest(ctx, r.destName, push)
+	if errors.Is(err, model.ErrOriginIgnored) {
+		r.note(r.displayName(), originNote)
+		return nil
+	}
 	if missingChild != "" && statusOf(err) == http.StatusBadRequest {
 		return sparseError{missingChild}
 	}

@@ -97,8 +97,10 @@ type Image struct {
 	Replaces digest.Digest `json:"replaces,omitempty"`
 	// Subject is set for an untagged referrer.
 	Subject digest.Digest `json:"subject,omitempty"`
-	// Expires leaves an untagged manifest to garbage collection. Other untagged images are kept.
+	// Expires leaves an untagged manifest to the rules of the destination. Other untagged images are pinned.
 	Expires bool `json:"expires,omitempty"`
+	// Origin says how an untagged manifest became untagged. Only a Pier registry and its backups know that.
+	Origin model.Origin `json:"-"`
 	// Size is the size of the image with its layers, in bytes. Only a Listing knows it.
 	Size int64 `json:"-"`
 	// Err explains why the source can't read this tag.

@@ -8,6 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
 
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -22,8 +23,10 @@ type UntaggedLister interface {
 const (
 	databaseNote = "the directory has untagged images. If it belongs to Harbor or GitLab, which keep tags in a " +
 		"database, then its tags may be missing or outdated; import from the running registry with --replace"
-	expiringNote = "untagged images that the source is going to garbage collect will expire here too; " +
-		"to pin any of them, name them with --digests"
+	expiringNote = "untagged images that the source is going to garbage collect aren't pinned, so they may expire " +
+		"here too; to pin any of them, name them with --digests"
+	originNote = "the untagged images count as pushed by digest, because recording their former tags and which of them " +
+		"were deleted needs the admin permission and a finalized upgrade; before that upgrade, unpinned images expire"
 )
 
 // listUntagged returns the manifests that the source lists without a tag, except those that the transfer has handled.
@@ -66,7 +69,9 @@ func (r *repository) copyUntagged(ctx context.Context, attachments []Image) {
 		}
 	}
 
-	untagged := r.listUntagged(ctx, func(image Image) bool { return known[image.Digest] || r.manifests.has(image.Digest) })
+	untagged := r.listUntagged(ctx, func(image Image) bool {
+		return known[image.Digest] || (r.manifests.has(image.Digest) && !image.outlastsIndexes())
+	})
 	r.update(func(result *Result) { result.Images += len(untagged) })
 	r.copyImages(ctx, untagged)
 
@@ -88,16 +93,29 @@ func (r *repository) copyUntagged(ctx context.Context, attachments []Image) {
 	_ = group.Wait()
 }
 
-// needsKeeping reports whether an image has been copied, but garbage collection would remove it again.
+// noteOrigins remembers the origins of images before any of them is copied. The destination accepts an origin only with
+// the first push of a manifest, which may happen on behalf of an index.
+func (r *repository) noteOrigins(images []Image) {
+	for _, image := range images {
+		if image.Origin.Cause != "" {
+			r.origins.offer(image.Digest, image.Origin)
+		}
+	}
+}
+
+// needsKeeping reports whether an image has been copied, and has to be pinned.
 func (r *repository) needsKeeping(image Image) bool {
 	if image.Tag != "" || image.Expires || image.Err != nil {
 		return false
 	}
 
 	isCopied := r.complete.has(image.Digest) && r.manifests.get(image.Digest) == nil
-	isPart := image.discovered && r.parts.has(image.Digest)
+	isPart := image.discovered && r.parts.has(image.Digest) && !image.outlastsIndexes()
 	return isCopied && !isPart
 }
+
+// outlastsIndexes reports whether the source keeps an image for the sake of its former tag, even if an index lists it.
+func (i Image) outlastsIndexes() bool { return !i.Expires && i.Origin.Cause == model.CauseReplaced }
 
 // noteParts records the manifests that live as long as another one: the entries of an index, and referrers.
 func (r *repository) noteParts(m manifest) {

@@ -17,6 +17,14 @@ const (
 	HeaderKeep   = "Pier-Keep"
 )
 
+// HeaderCause and HeaderFormerTag are optional headers in the PUT request for a manifest without a tag, and hold its
+// Origin. They need the admin permission on the repository and a finalized upgrade, so the response repeats HeaderCause
+// if they were applied.
+const (
+	HeaderCause     = "Pier-Cause"
+	HeaderFormerTag = "Pier-Former-Tag"
+)
+
 // HeaderCopy marks the push of a manifest as part of an import or a restore, so that the caller doesn't count as the
 // author of an attachment. Its value is "true".
 const HeaderCopy = "Pier-Copy"

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"errors"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -23,6 +24,8 @@ type ManifestPush struct {
 	Sparse bool
 	// Keep asks the registry to protect the manifest from garbage collection even without a tag.
 	Keep bool
+	// Origin says how a manifest without a tag became untagged at its source, if that is known.
+	Origin Origin
 
 	// Tag is the tag to set. If it is empty, Pushed and Replaces are ignored.
 	Tag string
@@ -33,3 +36,17 @@ type ManifestPush struct {
 	// Copy is true if someone else has written the manifest; see HeaderCopy.
 	Copy bool
 }
+
+// Origin says how an image became untagged, which decides how long a registry keeps it.
+type Origin struct {
+	// Cause is replaced, pushed-by-digest, tag-deleted or index-removed.
+	Cause string `json:"cause,omitempty"`
+	// FormerTag is the image's last tag, if it had one.
+	FormerTag string `json:"former_tag,omitempty"`
+}
+
+// CauseReplaced is the Origin.Cause of an image whose last tag has moved to another image.
+const CauseReplaced = "replaced"
+
+// ErrOriginIgnored means that a registry has stored a manifest, but without its Origin.
+var ErrOriginIgnored = errors.New("the registry didn't record how the image became untagged")

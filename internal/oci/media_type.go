@@ -18,6 +18,21 @@ const (
 // referrers of a platform. Each describes one build, so it belongs to that index, even if builds share the platform.
 const TypeBuildAttestation = "application/vnd.docker.attestation.manifest.v1+json"
 
+// TypeBuildCacheConfig is the media type of the configuration of a cache that BuildKit has exported.
+const TypeBuildCacheConfig = "application/vnd.buildkit.cacheconfig.v0"
+
+// IsStatementType reports whether a layer of this type holds a signature or an attestation of cosign 2 or BuildKit.
+// The replicated state depends on the result, so it must never change.
+func IsStatementType(mediaType string) bool {
+	switch mediaType {
+	case "application/vnd.dev.cosign.simplesigning.v1+json",
+		"application/vnd.dsse.envelope.v1+json",
+		"application/vnd.in-toto+json":
+		return true
+	}
+	return false
+}
+
 // ReferrerFilter selects the referrers of one manifest that are worth copying. BuildKit's attestations are copied with
 // their indexes, and a platform may have thousands. The filter passes only the first, so that a platform which is
 // copied without its index keeps a record of how it was built. The zero value is ready for use.

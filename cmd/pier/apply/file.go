@@ -274,8 +274,8 @@ var neverEmpty = map[reflect.Type][]string{
 	reflect.TypeFor[Robot]():              {"expires", "secret_file"},
 	reflect.TypeFor[provider]():           {"require_groups"},
 	reflect.TypeFor[client.Policy](): {
-		"undo", "immutable", "quota", "keep_last", "keep_versions", "keep_used", "keep_tags", "retention", "signers",
-		"signed_tags", "scanned_tags", "fail_on", "max_scan_age",
+		"undo", "keep_untagged", "immutable", "quota", "keep_last", "keep_versions", "keep_used", "keep_tags", "retention",
+		"signers", "signed_tags", "scanned_tags", "fail_on", "max_scan_age",
 	},
 	reflect.TypeFor[client.RetentionRule]():    {"keep_last", "keep_versions", "keep_used", "keep_tags"},
 	reflect.TypeFor[client.UpstreamSettings](): {"as", "allow", "tags", "platform"},

@@ -40,6 +40,8 @@ func DescribeOutlook(r client.Reason) string {
 		return "kept because a platform may borrow from it (" + r.Unknown + ")"
 	case r.VouchesFor != "":
 		return "kept because the platform " + ShortDigest(r.VouchesFor) + " borrows from it"
+	case r.Until.IsZero() && r.KeptByRule:
+		return "kept by the keep-untagged rule"
 	case r.Until.IsZero():
 		return ""
 	default:

@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"net/http"
 
 	"pier/api/client"
 )
@@ -22,4 +24,21 @@ func PrintRenamed(w io.Writer, line string, change client.RuleChange) {
 	for _, r := range change.Began {
 		fmt.Fprintf(w, "now applies: %s (from %s)\n", r, r.Source())
 	}
+	if change.UntaggedLimit != "" {
+		fmt.Fprintf(w, "untagged images are now removed after %s\n", change.UntaggedLimit)
+	}
+}
+
+// ExplainUntagged calls client.ExplainUntagged. A node that is too old for the call doesn't apply the rule either.
+func (s *Session) ExplainUntagged(request client.AppliedPoliciesRequest) (client.UntaggedRule, error) {
+	rule, err := Call(s, client.ExplainUntagged, request)
+	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
+		return client.UntaggedRule{}, nil
+	}
+	return rule, err
+}
+
+// DescribeUntaggedLimit warns that a repository's new name has the given client.RuleChange.UntaggedLimit.
+func DescribeUntaggedLimit(newName, limit string) string {
+	return fmt.Sprintf("%s keeps untagged images for only %s, so older ones would be removed for good", newName, limit)
 }

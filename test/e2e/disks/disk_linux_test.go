@@ -363,7 +363,7 @@ func TestFullDiskAllowsDeletingManyTags(t *testing.T) {
 		for batch := range slices.Chunk(tags, 1000) {
 			c.Must(client.DeleteImages.Run(t.Context(), x.Control(), client.DeleteRequest{Repository: "team/app", Tags: batch}))
 		}
-		_, err := client.Collect.Do(t.Context(), x.Control(), client.CollectRequest{})
+		_, err := client.Collect.Do(t.Context(), x.Control(), client.CollectRequest{Untagged: true})
 		c.Must(err)
 
 		// Wait for a compaction of the state file. The deletions have enlarged that file, and the node reserves as much disk
@@ -413,7 +413,7 @@ func TestFullDiskKeepsTheLogsSmall(t *testing.T) {
 		// Delete the large image to free disk space, which the harness needs to copy the state in its final check.
 		large := client.DeleteRequest{Repository: "team/large", Tags: []client.TagAt{{Tag: "1"}}}
 		c.Must(client.DeleteImages.Run(t.Context(), x.Control(), large))
-		_, err := client.Collect.Do(t.Context(), x.Control(), client.CollectRequest{})
+		_, err := client.Collect.Do(t.Context(), x.Control(), client.CollectRequest{Untagged: true})
 		c.Must(err)
 		c.Must(x.Push(img))
 	})

@@ -42,8 +42,8 @@ func TestReleasedBackupsRestore(t *testing.T) {
 	}
 }
 
-// This version adds no command level, so the previous one can restore its backups. TestUpgradeKeepsBucketRestorable
-// covers the snapshots.
+// Until the upgrade is finalized, the previous version can restore the backups of this one.
+// TestUpgradeKeepsBucketRestorable covers the snapshots.
 func TestPreviousVersionRestoresNewBackups(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	serveBucket(t)
@@ -54,8 +54,12 @@ func TestPreviousVersionRestoresNewBackups(t *testing.T) {
 	must(t, os.WriteFile(keyFile, []byte(key.String()), 0o600))
 	encrypt, decrypt := "--encrypt-to "+key.Recipient().String(), []string{"--identity", keyFile}
 
-	n := current.start(t, t.TempDir(), 1).Nodes[0]
+	n := previous.start(t, t.TempDir(), 1).Nodes[0]
 	robot := login{"ci", configure(t, n, "http://127.0.0.1:1/hook")}
+	must(t, n.Stop())
+	n.SetBinary(current.path)
+	must(t, n.Start())
+
 	img, id, err := newImage()
 	must(t, err)
 	must(t, repeat(t.Context(), func(ctx context.Context) error { return robot.push(ctx, n, "v1", img) }))

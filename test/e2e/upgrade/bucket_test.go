@@ -15,8 +15,8 @@ import (
 
 const bucketURL = "s3://" + fakes3.Bucket + "/pier"
 
-// Nodes of the previous and the current version can share a bucket. The previous version can restore the registry
-// from the snapshots that the current version writes to the bucket.
+// Nodes of the previous and the current version can share a bucket. Until the upgrade is finalized, the previous
+// version can restore the registry from the snapshots that the current version writes to the bucket.
 func TestUpgradeKeepsBucketRestorable(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	serveBucket(t)
@@ -33,7 +33,7 @@ func TestUpgradeKeepsBucketRestorable(t *testing.T) {
 		r.step("upgrade "+n.Name, func() { r.replace(n, current) })
 		change(t, n, "", "bucket sync")
 	}
-	wantNothingToFinalize(t, first)
+	wantPendingUpgrade(t, first)
 
 	for _, n := range nodes {
 		wantNoAlarm(t, n)

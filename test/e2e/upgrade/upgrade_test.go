@@ -21,8 +21,8 @@ import (
 // Three nodes of the previous version are upgraded one by one, rolled back, and upgraded again. Meanwhile,
 // `pier import` of both versions and go-containerregistry keep pushing. A node of each version takes a turn as the
 // leader. After each step, all nodes must have the same state. At the end, the cluster still exports all released
-// metrics, and every node serves every acknowledged image. Both versions have the same command level, so nothing
-// needs to be finalized, and the previous version restores the backups of the current one.
+// metrics, and every node serves every acknowledged image. Until the upgrade is finalized, the previous version
+// restores the backups of the current one. Afterwards, the images that it had scheduled for removal stay.
 func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	events := &receiver{}
@@ -54,19 +54,29 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	wantEveryKind(t, a)
 	wantPreviousMetrics(t, append(nodes, previous.startWithWaitingUpload(t), previous.startWithoutQuorum(t)))
 
+	untagged := createUntaggedImages(t, a, robot)
+
 	r.step("upgrade the first node", func() { r.replace(a, current) })
 	r.step("an old node leads", func() { r.makeLeader(c) })
 	r.step("a new node leads", func() { r.makeLeader(a) })
 	wantPullsOfAllNodes(t, a)
 	r.step("upgrade the second node", func() { r.replace(b, current) })
 	r.step("upgrade the last node", func() { r.replace(c, current) })
-	wantNothingToFinalize(t, a)
+	wantPendingUpgrade(t, a)
+	untagged.wantOldRules(a)
 	r.step("use the features of the previous version", func() { usePreviousFeatures(t, a) })
 	r.step("change the replicas and restart a node", func() { r.useClusterSettings(current) })
 
 	r.step("roll all nodes back", func() { r.replaceAll(previous) })
+	untagged.wantScheduled(b)
 	r.step("upgrade all nodes again", func() { r.replaceAll(current) })
-	wantNothingToFinalize(t, b)
+	wantPendingUpgrade(t, b)
+
+	backup := t.TempDir()
+	r.step("make a backup", func() { change(t, b, "", "backup "+backup) })
+	r.step("finalize the upgrade", func() { change(t, c, "", "cluster finalize") })
+	wantNothingToFinalize(t, a)
+	r.step("collect garbage", func() { untagged.wantKept(nodes) })
 	wantRecords(t, a, map[string]string{"cluster status": "agreed"})
 
 	for _, n := range nodes {
@@ -75,9 +85,7 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 		wantNoAlarm(t, n)
 	}
 
-	backup := t.TempDir()
 	r.step("scan images again", func() { r.useScanner(current, vendor) })
-	r.step("make a backup", func() { change(t, b, "", "backup "+backup) })
 	wantReleasedMetrics(t, append(nodes, current.startWithWaitingUpload(t), current.startWithoutQuorum(t)))
 
 	for _, p := range slices.Concat(r.pushers, r.finished) {
@@ -93,6 +101,7 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	for _, p := range r.programs {
 		wantRecords(t, p.restore(t, backup), configuredRecords, lastingRecords, teamRecords, gateRecords, level4Records)
 	}
+	wantLockedOut(t, a, previous)
 }
 
 // wantNothingToFinalize checks that the cluster is healthy, and that its status doesn't ask for finalization.

@@ -73,6 +73,7 @@ var ownerCalls = map[string][]string{
 	"GET /repository/readers": {`"repository":"$repo"`, `"repository":"$repo","from":"$repo"`},
 
 	"GET /policy/explain":    {`"repository":"$repo"`},
+	"GET /policy/untagged":   {`"repository":"$repo"`},
 	"POST /policy/set":       policyTemplates,
 	"POST /policy/test":      policyTemplates,
 	"POST /policy/remove":    {policyID, `"pattern":"$pattern"`},

@@ -255,6 +255,8 @@ func TestTeamsInUseListsAreLimitedAndProtectOnlyItsImages(t *testing.T) {
 
 	bubble.Test(t, func(t *testing.T) {
 		g, owner := startWithOwner(t)
+		wantCall(g, 200, g.root, client.SetPolicy, client.Policy{Pattern: "**", KeepUntagged: "1h"})
+
 		running := g.pushNew("team/app", "running")
 		garbage := g.pushNew("other/app", "old")
 		g.pushNew("team/app", "running")

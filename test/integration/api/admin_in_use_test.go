@@ -114,7 +114,8 @@ func TestInUseListsHaveOwners(t *testing.T) {
 		f.Propose(fsm.DeletePrincipal{Name: "edge"})
 		f.User("edge", "report:team/**")
 		wantLists("prod")
-		f.Must(node.Images.Repositories.Collect(t.Context(), propose.Internal("a test"), "", false, images.Step{}))
+		f.Must(node.Images.Repositories.Collect(t.Context(), propose.Internal("a test"), "",
+			images.CollectUnreferenced, images.Step{}))
 
 		f.Want(report("edge"), 200, "")
 		wantLists("edge", "prod")

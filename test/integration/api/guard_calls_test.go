@@ -82,11 +82,12 @@ var calls = map[string]string{
 	"GET /policies":           managers,
 	"GET /repository/readers": pushers,
 
-	"GET /policy/explain": pullers,
-	"POST /policy/set":    managers,
-	"POST /policy/remove": managers,
-	"POST /policy/test":   managers,
-	"POST /policy/run":    admins,
+	"GET /policy/explain":  pullers,
+	"GET /policy/untagged": pullers,
+	"POST /policy/set":     managers,
+	"POST /policy/remove":  managers,
+	"POST /policy/test":    managers,
+	"POST /policy/run":     admins,
 
 	"GET /bucket":         monitors,
 	"POST /bucket/set":    admins,

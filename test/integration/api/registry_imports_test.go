@@ -3,8 +3,10 @@ package api
 import (
 	"testing"
 
+	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"pier/fsm"
 	"pier/internal/model"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -38,6 +40,23 @@ func TestImportHeadersDependOnPermissions(t *testing.T) {
 		wantEcho("ci", "")
 		wantEcho("owner", "true")
 		f.Want(put("owner", keep, "?tag=1", present), 400, "INVALID")
+
+		f.Propose(fsm.Finalize{To: fsm.Level})
+
+		// An index that counts as deleted would take its platforms with it.
+		const deleted = "Pier-Cause: tag-deleted"
+		for user, want := range map[string]string{"ci": "", "owner": "tag-deleted"} {
+			entry := present
+			entry.Annotations = image.Note(user)
+			response := f.Want(put(user, deleted, "", entry), 201, "")
+
+			stored, err := f.Nodes[0].State.StatUntagged("app", digest.Digest(response.Header.Get("Docker-Content-Digest")))
+			if got := response.Header.Get(model.HeaderCause); got != want || stored.IsCovered != (want == "") {
+				t.Errorf("%s got Pier-Cause %q and stored %+v, %v, want the cause %q", user, got, stored, err, want)
+			}
+		}
+		f.Want(put("owner", deleted, "?tag=1", present), 400, "INVALID")
+		f.Want(put("owner", "Pier-Cause: boredom", "", present), 400, "INVALID")
 
 		f.Want(put("ci", sparse, "", absent), 400, "MANIFEST_BLOB_UNKNOWN")
 		f.Want(put("ci", sparse, "", present, absent), 201, "")

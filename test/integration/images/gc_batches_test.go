@@ -21,7 +21,7 @@ func TestGarbageCollectionInStepsFreesTheForecastBytes(t *testing.T) {
 		steps := 0
 
 		for ; steps == 0 || step.Resume != ""; steps++ {
-			collected, err := r.repos.Collect(ctx, r.caller, "app", false, step)
+			collected, err := r.repos.Collect(ctx, r.caller, "app", images.CollectUnreferenced, step)
 			r.Must(collected, err)
 			freed += collected.Freed
 			step.Resume = collected.Resume

@@ -120,7 +120,7 @@ func TestCollectReadsTheLatestInUseLists(t *testing.T) {
 		log := laggingLog{Log: node.Log, change: func() { reportInUse(r, node, "app@"+replaced.String()) }}
 		follower := images.New(images.Config{State: node.State.State, Log: log})
 
-		_, err := follower.Repositories.Collect(ctx, r.caller, "", false, images.Step{})
+		_, err := follower.Repositories.Collect(ctx, r.caller, "", images.CollectUnreferenced, images.Step{})
 		r.expectRefusal(err, images.Conflict)
 	})
 }

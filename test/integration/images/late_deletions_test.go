@@ -275,7 +275,7 @@ func (r registry) collectThrough(ctx context.Context, log propose.Log, repo oci.
 	r.Helper()
 
 	all := images.New(images.Config{State: r.Nodes[0].State.State, Log: log})
-	if _, err := all.Repositories.Collect(ctx, r.caller, repo, false, images.Step{}); err != nil {
+	if _, err := all.Repositories.Collect(ctx, r.caller, repo, images.CollectUnreferenced, images.Step{}); err != nil {
 		r.expectRefusal(err, images.Conflict)
 	}
 }

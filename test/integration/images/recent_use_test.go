@@ -120,7 +120,7 @@ func TestSweepKeepsAnUntaggedImageThatWasJustPulled(t *testing.T) {
 	tier.Full(t)
 
 	bubble.Test(t, func(t *testing.T) {
-		c, old := startWithPolicy(t, 1, client.Policy{Pattern: "**", Undo: "5h"})
+		c, old := startWithPolicy(t, 1, client.Policy{Pattern: "**", Undo: "5h", KeepUntagged: "1h"})
 		node := c.Leader()
 		unused := harness.NewImage("app", "latest", 200)
 		c.Must(node.Push(unused))

@@ -120,11 +120,11 @@ func TestCollectSparesImagesInUse(t *testing.T) {
 
 		skipped := reportInUse(r, r.Nodes[0], "app@"+replaced.String(), "secret:1", "?")
 		r.expectEqual(skipped, "[secret:1 ?]")
-		_, err = r.repos.Collect(ctx, r.caller, "", false, images.Step{})
+		_, err = r.repos.Collect(ctx, r.caller, "", images.CollectUnreferenced, images.Step{})
 		r.expectRefusal(err, images.Conflict)
 
 		reportInUse(r, r.Nodes[0], "app:latest")
-		r.Must(r.repos.Collect(ctx, r.caller, "", false, images.Step{}))
+		r.Must(r.repos.Collect(ctx, r.caller, "", images.CollectUnreferenced, images.Step{}))
 		r.expectEqual(r.all.Inspector.Has("app", replaced), false)
 		r.expectEqual(r.all.Inspector.Has("app", current), true)
 	})

@@ -56,7 +56,8 @@ func TestDeletionDoesNotEndTheUpdateDelay(t *testing.T) {
 		"collected while the update waits": func(s *site) {
 			s.get("/v2/hub/app/manifests/1", http.StatusOK, "")
 			deleteTag(s)
-			_, err := s.Leader().Images().Repositories.Collect(s.T.Context(), admin(), "", false, images.Step{})
+			_, err := s.Leader().Images().Repositories.Collect(s.T.Context(), admin(), "",
+				images.CollectUnreferenced, images.Step{})
 			s.Must(err)
 		},
 	} {

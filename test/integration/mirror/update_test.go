@@ -43,7 +43,8 @@ func TestOldImageIsServedUntilAllPlatformsInUseArrive(t *testing.T) {
 			s.wantStale(old, "429")
 
 			// Run garbage collection now. It must keep the tag's last completely cached image.
-			_, err := s.Leader().Images().Repositories.Collect(t.Context(), admin(), "", false, images.Step{})
+			_, err := s.Leader().Images().Repositories.Collect(t.Context(), admin(), "",
+				images.CollectUnreferenced, images.Step{})
 			s.Must(err)
 			s.pullPlatforms(old, oldPlatforms[:2]...)
 

@@ -90,7 +90,7 @@ var imageCases = []inputCase{
 	{calls: "/collection", before: []string{deleteSecond}, request: `{}`, others: []string{`repository="other/app"`}},
 	{calls: "/collection/now", request: `{}`,
 		before: []string{deleteOther, `/tag/set {"repository":"team/app","digest":"FIRST","tags":["2"],"replace":true}`},
-		others: []string{`repository="team/app"`, `!repository=""`, `trash=true`, `!resume="zzz"`}},
+		others: []string{`repository="team/app"`, `!repository=""`, `trash=true`, `untagged=true`, `!resume="zzz"`}},
 	{calls: "/events", request: `{}`, others: []string{
 		`after="now"`, `since="2025-01-02"`, `repository="team/**"`, `tag="2"`, `type="tag.deleted"`,
 	}},
@@ -123,6 +123,7 @@ var policyCases = []inputCase{
 			`!undo=""`, `!immutable=[]`, `!quota=0`, `!quota="unlimited"`, `!keep_last=0`, `!keep_versions=0`,
 			`!keep_used=""`, `!keep_tags=[]`, `!signers=[]`, `!signed_tags=[]`, `!scanned_tags=[]`, `!fail_on=""`,
 			`!max_scan_age=""`, `!retention=[]`, `!retention.keep_last=0`, `!retention.keep_tags=[]`, `!keep_last=-1`,
+			`keep_untagged="30d"`, `keep_untagged="forever"`, `!keep_untagged=""`, `!keep_untagged="0h"`,
 		}},
 	{calls: "/policy/set", request: `{"pattern":"team/**","undo":"1d"}`,
 		before: []string{`/policy/set {"pattern":"team/**","scanned_tags":["v*"],"fail_on":"high","fixable":true,` +

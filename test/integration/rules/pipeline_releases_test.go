@@ -151,7 +151,7 @@ func newTeam(t *testing.T, seed int) *team {
 		counts: make(map[string]int),
 	}
 
-	policy := client.Policy{Pattern: "**", Undo: "30h", Signers: []string{"release"}}
+	policy := client.Policy{Pattern: "**", Undo: "30h", KeepUntagged: "1h", Signers: []string{"release"}}
 	tm.site.setPolicy(policy)
 
 	policy.KeepLast = 2

@@ -116,10 +116,10 @@ func (p *pipeline) clientOf(user string) *client.Client {
 func newPipeline(t testing.TB) *pipeline {
 	p := newRegistry(t, cosign.NewKey())
 
-	p.setPolicy(client.Policy{Pattern: "**", Quota: quota})
-	p.setPolicy(client.Policy{Pattern: "cache/**", Undo: "1h", KeepUsed: "7d"})
+	p.setPolicy(client.Policy{Pattern: "cache/**", Quota: quota, Undo: "1h", KeepUsed: "7d"})
 	p.setPolicy(client.Policy{
 		Pattern:     "team/**",
+		Quota:       quota,
 		KeepLast:    20,
 		KeepTags:    []string{"v*"},
 		Signers:     []string{"release"},
@@ -196,7 +196,7 @@ func (p *pipeline) build() buildkit.Export {
 
 // scan attaches a report to each image that the registry lists for `pier scan run`.
 func (p *pipeline) scan(report string) {
-	request := client.ScanTargetsRequest{Tool: "grype"}
+	request := client.ScanTargetsRequest{Tool: "grype", Pattern: "team/**"}
 	result := client.ScanResult{
 		Tool:      request.Tool,
 		Role:      model.ScanReport,
@@ -247,8 +247,10 @@ func (p *pipeline) pull(r release) {
 	}
 }
 
-func (p *pipeline) download(path string, want image.Blob) {
-	resp := p.Do("GET", "/v2/"+appRepo+"/"+path, nil, p.As("cluster"))
+func (p *pipeline) download(path string, want image.Blob) { p.downloadFrom(appRepo, path, want) }
+
+func (p *pipeline) downloadFrom(repo, path string, want image.Blob) {
+	resp := p.Do("GET", "/v2/"+repo+"/"+path, nil, p.As("cluster"))
 	if !bytes.Equal(resp.Content, want.Body) {
 		p.Fatalf("%s after %d builds = %d %.300q, want %s", path, p.builds, resp.StatusCode, resp.Content, want.Digest)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/client"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/buildkit"
@@ -23,12 +24,19 @@ func TestYearOfBuildsReachesNoLimit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		p := newPipeline(t)
 
+		p.setPolicy(client.Policy{Pattern: "nightly/**", Signers: []string{"release"}})
+		p.setPolicy(client.Policy{Pattern: briefRepo, KeepUntagged: "14d"})
+
 		var used []space
+		var nightlies []buildkit.Export
 		for day := range daysPerYear {
 			p.runDay(day)
+			nightlies = append(nightlies, p.replaceNightly(day))
 			passNight(p)
 			used = append(used, p.spaceApartFromReleases())
 		}
+
+		p.checkNightlies(nightlies)
 
 		for _, r := range p.releases {
 			p.pull(r)
@@ -61,6 +69,46 @@ func TestYearOfBuildsReachesNoLimit(t *testing.T) {
 	})
 }
 
+// Each night replaces the image in these repositories. The first has the default rule, and the second one of 14 days.
+const (
+	nightlyRepo = "nightly/kept"
+	briefRepo   = "nightly/brief"
+)
+
+// replaceNightly pushes a new build to the tag "latest", and signs it alternately as cosign 2 and cosign 3 do.
+func (p *pipeline) replaceNightly(day int) buildkit.Export {
+	sign := p.key.SignWithTag
+	if day%2 == 1 {
+		sign = p.key.Sign
+	}
+
+	build := buildkit.NewSource().Build(buildkit.Current)
+	for _, repo := range []string{nightlyRepo, briefRepo} {
+		p.PushExport(repo, "latest", build, p.As("ci"))
+		p.PushArtifact(repo, sign(build.Root.Digest), p.As("ci"))
+	}
+	return build
+}
+
+// checkNightlies pulls the replaced images by digest, with an account that gets only signed images.
+func (p *pipeline) checkNightlies(nightlies []buildkit.Export) {
+	for day, build := range nightlies {
+		for _, manifest := range []image.Blob{build.Root, build.Children[0]} {
+			p.downloadFrom(nightlyRepo, "manifests/"+manifest.Digest.String(), manifest)
+		}
+		for _, blob := range build.Blobs {
+			p.downloadFrom(nightlyRepo, "blobs/"+blob.Digest.String(), blob)
+		}
+
+		// The build of the next day has replaced this one.
+		daysUntagged := len(nightlies) - day - 1
+		status := p.Do("GET", "/v2/"+briefRepo+"/manifests/"+build.Root.Digest.String(), nil, p.As("cluster")).StatusCode
+		if isKept := daysUntagged <= 14; isKept != (status == 200) {
+			p.Errorf("pulling an image %d days after its replacement = %d, want it kept for 14 days", daysUntagged, status)
+		}
+	}
+}
+
 // passNight lets 24 hours pass. The leader's cleanup runs in the last of them.
 func passNight(registries ...*pipeline) {
 	for _, p := range registries {
@@ -88,11 +136,11 @@ func (p *pipeline) releasesWithBuilds() []release {
 
 type space struct{ bytes, manifests int64 }
 
-// spaceApartFromReleases measures both repositories, without the releases, their signatures, their latest reports and
-// their last attestations.
+// spaceApartFromReleases measures the repositories that must not grow, without the releases, their signatures, their
+// latest reports and their last attestations.
 func (p *pipeline) spaceApartFromReleases() space {
 	var used space
-	for _, repo := range []oci.Repo{appRepo, cacheRepo} {
+	for _, repo := range []oci.Repo{appRepo, cacheRepo, briefRepo} {
 		info, err := p.node.State.RepoInfo(repo)
 		p.Must(info, err)
 		used.bytes += info.Bytes

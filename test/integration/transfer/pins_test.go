@@ -17,10 +17,13 @@ func TestImportFromPierDoesNotPinGarbage(t *testing.T) {
 		report := client.InUseRequest{Name: "prod", Images: []string{"app@" + running.Digest.String()}}
 		s.Must(client.SetInUse.Run(t.Context(), s.Nodes[0].Control(), report))
 
+		limit := client.Policy{Pattern: "**", KeepUntagged: "1h"}
+		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), limit))
+
 		fromPier := &migration{site: s, url: s.Nodes[0].URL()}
 		result, err := fromPier.importWith(selecting("new", "app"))
 		s.Must(err)
-		wantNote(t, result.Omissions, "will expire here too")
+		wantNote(t, result.Omissions, "may expire here too")
 		s.wantKept("new", replaced, false)
 		s.wantKept("new", running, true)
 

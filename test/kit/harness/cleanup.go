@@ -44,10 +44,20 @@ func (x *Node) BeginHour(ctx context.Context, hour uint32) error {
 
 		progress := result.(fsm.SweepBatchResult)
 		if !progress.Swept.More {
-			return nil
+			break
 		}
 		batch.From = progress.Next
 	}
+
+	for cmd, err := range x.State().DueWakings("", fsm.WakeExpiring) {
+		if err == nil {
+			_, err = x.Log().Propose(ctx, cmd)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // SkipHour advances the hour counter by which leases expire, without waiting for an hour. It does so through a random

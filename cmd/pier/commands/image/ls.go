@@ -21,9 +21,9 @@ func newList(s *cli.Session) *cobra.Command {
 		Long: "Tags of signatures and other attachments, such as sha256-….sig, are hidden unless you pass --all.\n" +
 			"The ATTACHED column shows them next to the image that they belong to. The FINDINGS column\n" +
 			"counts the vulnerabilities, and appears if any listed image has been scanned.\n\n" +
-			"--all adds a table of the untagged images, which says what keeps each image, or when Pier will remove\n" +
-			"it. You need the push permission to see those images. With -q or -o json, --all lists only tags, so\n" +
-			"use --untagged in scripts. --limit applies to each table separately.",
+			"--all adds a table of the untagged images, which names each image's former tag, and says what keeps\n" +
+			"the image, or when Pier will remove it. You need the push permission to see those images. With -q or\n" +
+			"-o json, --all lists only tags, so use --untagged in scripts. --limit applies to each table separately.",
 		Example: "  pier image ls team/app\n  pier image ls team/app --all\n  pier image ls team/app --untagged -o json",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -39,7 +39,7 @@ func newList(s *cli.Session) *cobra.Command {
 	}
 	limit.Add(cmd, 50, "tags")
 	cmd.Flags().BoolVar(&all, "all", false, "also list untagged images, and the tags of signatures and other attachments")
-	cmd.Flags().BoolVar(&onlyUntagged, "untagged", false, "list only the untagged images, sorted by digest")
+	cmd.Flags().BoolVar(&onlyUntagged, "untagged", false, "list only the untagged images, newest first")
 
 	return cmd
 }

@@ -88,16 +88,30 @@ func isUnknownCall(err error) bool {
 }
 
 func printUntagged(w io.Writer, repo string, images []client.UntaggedImage) {
-	cli.Header(w, "UNTAGGED\tSIZE\tPLATFORMS\tPUSHED\tBY\tPULLED\tSTATUS", "PUSHED", "SIZE", "PULLED", "BY", "PLATFORMS")
+	cli.Header(w, "UNTAGGED\tFORMER TAG\tSINCE\tSIZE\tPLATFORMS\tPUSHED\tBY\tPULLED\tSTATUS",
+		"PUSHED", "BY", "PLATFORMS", "PULLED", "SIZE", "SINCE")
 
 	for _, image := range images {
-		var status []string
-		for _, reason := range image.Reasons {
-			status = append(status, cmp.Or(cli.DescribeOutlook(reason), cli.DescribeReason(reason)))
+		since := "-"
+		if !image.Since.IsZero() {
+			since = cli.Ago(image.Since)
 		}
 
-		cli.NamedRow(w, repo+"@"+image.Digest, cli.ShortDigest(image.Digest), cli.FormatSize(image.Bytes),
-			strings.Join(image.Platforms, " "), cli.Ago(image.Pushed), cli.UserName(image.By), cli.Ago(image.Pulled),
-			strings.Join(status, "; "))
+		cli.NamedRow(w, repo+"@"+image.Digest, cli.ShortDigest(image.Digest), cmp.Or(image.FormerTag, "-"), since,
+			cli.FormatSize(image.Bytes), strings.Join(image.Platforms, " "), cli.Ago(image.Pushed), cli.UserName(image.By),
+			cli.Ago(image.Pulled), strings.Join(describeStatus(image.Reasons), "; "))
 	}
+}
+
+// describeStatus says what keeps an image without a tag, or when it will be removed.
+func describeStatus(reasons []client.Reason) []string {
+	var status []string
+	for _, reason := range reasons {
+		outlook := cli.DescribeOutlook(reason)
+		if outlook == "" || len(reason.Path) > 0 {
+			outlook = cli.DescribeReason(reason)
+		}
+		status = append(status, outlook)
+	}
+	return status
 }

@@ -22,12 +22,12 @@ func newRemove() *cobra.Command {
 		Short: "Delete tags or images",
 		Long: "IMAGE is REPOSITORY:TAG or REPOSITORY@DIGEST. In the first form, both parts can be patterns with *.\n" +
 			"Deleting a tag leaves the image's other tags in place. Deleting by digest deletes the image with all\n" +
-			"its tags.\n\n" +
+			"its tags. The images that a tag pointed at earlier stay; `pier image ls --untagged` lists them.\n\n" +
 			"You can restore deleted images with `pier trash restore` for 14 days, or for the period that a\n" +
 			"policy sets with --undo. After that, garbage collection frees their space.\n\n" +
 			"Use --purge if an image contains a leaked secret. It immediately removes the image and all its tags\n" +
 			"from all nodes, even if the image is in the trash. A purge can't be undone, and requires the admin\n" +
-			"permission.",
+			"permission. It leaves the tag's earlier images, and names them, so that you can purge them by digest.",
 		Example: "  pier image rm team/app:1.2\n  pier image rm 'ci/*:pr-*' --dry-run\n  pier image rm --purge team/app:1.3",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {

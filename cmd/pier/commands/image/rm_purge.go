@@ -22,6 +22,7 @@ func purgeImages(s *cli.Session, args []string) error {
 
 	affected := cli.Impact{Session: s}
 	names := make([]string, len(requests))
+	var earlier []client.EarlierImages
 
 	for i, request := range requests {
 		preview, err := affected.Add(client.PreviewRequest{Repository: request.Repository, Digests: request.Digest})
@@ -31,12 +32,18 @@ func purgeImages(s *cli.Session, args []string) error {
 
 		names[i] = cli.NameWithTags(request.Repository, request.Digest, preview)
 		warnOfOtherTags(s, request.Repository, preview, args)
+		earlier = append(earlier, preview.Earlier)
 	}
 
 	summary := cli.Counted(len(requests), "image")
+	outcome := summary + " would be removed for good"
+	if left := describeEarlier(mergeEarlier(earlier, requests)); left != "" {
+		outcome += "\n" + left
+	}
+
 	planned := cli.Effect{
 		Details:  names,
-		Summary:  affected.Summary(summary + " would be removed for good"),
+		Summary:  affected.Summary(outcome),
 		Question: cli.AskToContinue,
 		Preview:  requests,
 	}
@@ -56,12 +63,64 @@ func purgeImages(s *cli.Session, args []string) error {
 			fmt.Fprintf(w, "These layers stay, since other images have them too (`pier storage why DIGEST` names them):\n  %s\n",
 				strings.Join(result.Shared, "\n  "))
 		}
+		printEarlier(w, result.Earlier)
 		if result.Blocked {
 			fmt.Fprintln(w, "Pier won't fetch a purged image from its upstream again, until you run `pier upstream unblock`.\n"+
 				"Clients that fall back to the upstream can still get the image there.")
 		}
 		fmt.Fprintln(w, "Other repositories, earlier backups and pulled copies are unchanged. Revoke any leaked secret.")
 	})
+}
+
+// mergeEarlier combines the earlier images of several purges, and leaves out those that are purged themselves.
+func mergeEarlier(lists []client.EarlierImages, purged []client.PurgeRequest) client.EarlierImages {
+	isSeen := make(map[string]bool)
+	for _, request := range purged {
+		isSeen[request.Repository+"@"+request.Digest] = true
+	}
+
+	var merged client.EarlierImages
+	for _, list := range lists {
+		merged.Incomplete = merged.Incomplete || list.Incomplete
+
+		for _, image := range list.Images {
+			if !isSeen[image] {
+				isSeen[image] = true
+				merged.Images = append(merged.Images, image)
+			}
+		}
+	}
+	return merged
+}
+
+// describeEarlier says how many earlier images a purge leaves. The result is empty if there are none.
+func describeEarlier(earlier client.EarlierImages) string {
+	const text = "earlier images of the purged tags remain, and may contain the same secret: "
+
+	switch count := len(earlier.Images); {
+	case earlier.Incomplete && count == 0:
+		return "earlier images of the purged tags may remain; there are too many untagged images to tell"
+	case earlier.Incomplete:
+		return fmt.Sprint(text, "at least ", count)
+	case count > 0:
+		return fmt.Sprint(text, count)
+	}
+	return ""
+}
+
+// printEarlier names the first few earlier images that a purge has left, and says how to purge them.
+func printEarlier(w io.Writer, earlier client.EarlierImages) {
+	description := describeEarlier(earlier)
+	if description == "" {
+		return
+	}
+
+	fmt.Fprintln(w, description)
+	for _, image := range earlier.Images[:min(len(earlier.Images), cli.MaxPromptDetails)] {
+		fmt.Fprintln(w, "  "+image)
+	}
+	fmt.Fprintln(w, "To list them: pier image history REPOSITORY:TAG, or pier image ls --untagged REPOSITORY")
+	fmt.Fprintln(w, "To purge one: pier image rm --purge REPOSITORY@DIGEST")
 }
 
 // warnOfOtherTags names the tags that a purge removes although no argument selects them. Unlike the question, a warning
@@ -107,6 +166,7 @@ func purgeRequests(s *cli.Session, args []string) ([]client.PurgeRequest, error)
 // purgeAll purges the images one after another, and returns the combined result.
 func purgeAll(s *cli.Session, requests []client.PurgeRequest) (client.Collected, error) {
 	var total client.Collected
+	var earlier []client.EarlierImages
 
 	for _, request := range requests {
 		result, err := cli.Call(s, client.Purge, request)
@@ -119,7 +179,10 @@ func purgeAll(s *cli.Session, requests []client.PurgeRequest) (client.Collected,
 		total.Freed += result.Freed
 		total.Waiting = append(total.Waiting, result.Waiting...)
 		total.Shared = append(total.Shared, result.Shared...)
+		earlier = append(earlier, result.Earlier)
 	}
+
+	total.Earlier = mergeEarlier(earlier, requests)
 
 	slices.Sort(total.Waiting)
 	total.Waiting = slices.Compact(total.Waiting)

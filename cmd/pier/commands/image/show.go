@@ -57,6 +57,7 @@ func printImage(w io.Writer, img client.Image) {
 	cli.PrintProperty(w, "Repository", img.Repository)
 	cli.PrintProperty(w, "Digest", img.Digest)
 	cli.PrintProperty(w, "Tags", cli.NamesOrNone(img.Tags))
+	printOutlook(w, img.Untagged)
 	cli.PrintProperty(w, "Type", img.Kind+" ("+img.MediaType+")")
 	cli.PrintProperty(w, "Size", cli.FormatSize(img.Bytes))
 	cli.PrintProperty(w, "Stored", cli.FormatTime(img.Stored)+" by "+cli.UserName(img.By))
@@ -96,6 +97,14 @@ func printImage(w io.Writer, img client.Image) {
 		cli.Row(w,
 			cli.ShortDigest(layer.Digest), cli.FormatSize(layer.Bytes), cli.SingleLine(layer.Description))
 	}
+}
+
+func printOutlook(w io.Writer, outlook client.Outlook) {
+	cli.PrintProperty(w, "Former tag", outlook.FormerTag)
+	if !outlook.Since.IsZero() {
+		cli.PrintProperty(w, "Untagged", cli.Ago(outlook.Since))
+	}
+	cli.PrintProperty(w, "Status", describeStatus(outlook.Reasons)...)
 }
 
 func describeAttachment(attachment client.ImageAttachment) string {

@@ -120,6 +120,7 @@ func effectOfPolicy(request client.Policy, preview client.PolicyEffect) cli.Effe
 		missing := strings.Join(tag.Missing, " and ")
 		details = append(details, fmt.Sprintf("block %s:%s: not signed by %s", tag.Repository, tag.Tag, missing))
 	}
+	details = append(details, untaggedExamples(preview.Untagged)...)
 
 	var summary []string
 	if len(request.KeepTags) > 0 {
@@ -131,6 +132,7 @@ func effectOfPolicy(request client.Policy, preview client.PolicyEffect) cli.Effe
 	if preview.Blocks > 0 {
 		summary = append(summary, ofTags(preview.Blocks, preview.Checked, preview.Incomplete)+" could not be pulled")
 	}
+	summary = append(summary, describeUntaggedLoss(preview, "would")...)
 
 	return cli.Effect{Details: details, Summary: strings.Join(summary, "\n"), Question: "Change the policy?"}
 }
@@ -147,4 +149,5 @@ func printPolicyEffect(w io.Writer, pattern string, effect client.PolicyEffect) 
 		fmt.Fprintf(w, "%s can't be pulled for lack of a signature; `pier policy test '%s'` lists them\n",
 			ofTags(effect.Blocks, effect.Checked, effect.Incomplete), pattern)
 	}
+	printUntaggedEffect(w, effect, "will")
 }

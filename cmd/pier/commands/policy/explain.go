@@ -18,11 +18,26 @@ func newExplain(s *cli.Session) *cobra.Command {
 		Example: "  pier policy explain team/app",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			request := client.AppliedPoliciesRequest{Repository: args[0]}
-			_, err := cli.CallAndPrint(s, client.ExplainPolicy, request, printRules)
-			return err
+			return explain(s, client.AppliedPoliciesRequest{Repository: args[0]})
 		},
 	}
+}
+
+func explain(s *cli.Session, request client.AppliedPoliciesRequest) error {
+	applied, err := cli.Call(s, client.ExplainPolicy, request)
+	if err != nil {
+		return err
+	}
+
+	untagged, err := s.ExplainUntagged(request)
+	if err != nil {
+		return err
+	}
+
+	return s.Print(applied, func(w io.Writer) {
+		printRules(w, applied)
+		printUntaggedRule(w, applied, untagged)
+	})
 }
 
 // ruleValue formats the value of a policy's rule. For a quota, it also shows how much of the quota is used.

@@ -22,7 +22,9 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 	p.scope.add(cmd)
 
 	flags := cmd.Flags()
-	flags.StringVar(&p.Undo, "undo", "", "how long deleted and replaced images can be restored, such as 1d (default 14d)")
+	flags.StringVar(&p.Undo, "undo", "", "how long deleted images can be restored, such as 1d (default 14d)")
+	flags.StringVar(&p.KeepUntagged, "keep-untagged", "",
+		"how long to keep replaced images and those pushed by digest, such as 30d (default forever)")
 	flags.StringSliceVar(&p.Immutable, "immutable", nil,
 		"tags that can't be overwritten and that retention never deletes, such as 'v*'")
 	flags.StringVar(&p.quota, "quota", "", "maximum total size of the matching repositories, such as 500GiB")
@@ -91,11 +93,15 @@ const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n" +
 	"If several policies match a repository, each rule comes from the longest pattern that sets\n" +
 	"it. All retention rules together count as one. Quotas are the exception: every matching\n" +
 	"quota applies.\n\n" +
-	"The --keep flags define a retention rule for all tags, or with --tags for some tags. A policy\n" +
-	"can have one rule for each value of --tags. Every hour, Pier deletes the tags that a rule\n" +
-	"selects and no rule keeps. Deleted tags go to the trash, from which you can restore them.\n\n" +
+	"--keep-last, --keep-versions, --keep-used and --keep-tags define a retention rule for all tags,\n" +
+	"or with --tags for some tags. A policy can have one rule for each value of --tags. Every hour,\n" +
+	"Pier deletes the tags that a rule selects and no rule keeps. Deleted tags go to the trash, from\n" +
+	"which you can restore them.\n\n" +
+	"Images that a push has replaced, or that were pushed by digest, stay forever unless you set\n" +
+	"--keep-untagged. Its time counts from that push or from the last pull, and is never shorter\n" +
+	"than --undo. It doesn't apply to mirrored repositories.\n\n" +
 	"The policies that an owner sets belong to the namespace. They can tighten the administrators'\n" +
-	"quota, immutable, signature, scan and undo rules, but never loosen them.\n\n" +
+	"quota, immutable, signature, scan, undo and keep-untagged rules, but never loosen them.\n\n" +
 	"--keep-last orders images by push time, and --keep-versions by the version number in the tag.\n" +
 	"Pre-releases such as 2.0-rc1 don't count as versions, and are kept as long as they are higher\n" +
 	"than the lowest release that is kept. A tag with an unknown suffix, such as 2.0-next.1, never\n" +

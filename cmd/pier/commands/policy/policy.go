@@ -13,7 +13,7 @@ func New() *cobra.Command {
 	s := &cli.Session{Completions: cli.Completions{"PATTERN": policyPatterns}}
 
 	return s.Group("policy", "Set retention, quotas, immutable tags and required signatures",
-		"  pier policy set 'ci/**' --keep-last 20 --keep-used 30d\n  pier policy explain team/app",
+		"  pier policy set 'ci/**' --keep-last 20 --keep-used 30d --keep-untagged 14d\n  pier policy explain team/app",
 		newSet(s), newUnset(s), newTest(s), newRun(s), newExplain(s), newList(s), newRemove(s), newSigner())
 }
 

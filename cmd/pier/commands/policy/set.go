@@ -15,7 +15,7 @@ func newSet(s *cli.Session) *cobra.Command {
 		Short: "Create a policy, or change some of its rules",
 		Long: "If the change would delete or block existing images, the command lists them and asks first.\n\n" +
 			policyHelp,
-		Example: "  pier policy set 'ci/**' --keep-last 20 --keep-used 30d --undo 1d\n" +
+		Example: "  pier policy set 'ci/**' --keep-last 20 --keep-used 30d --keep-untagged 7d --undo 1d\n" +
 			"  pier policy set 'team/**' --tags 'pr-*' --keep-last 20\n" +
 			"  pier policy set '**' --immutable 'v*' --quota 500GiB",
 		Args: cobra.ExactArgs(1),

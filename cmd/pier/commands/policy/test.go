@@ -58,6 +58,11 @@ func printPreview(s *cli.Session, request client.Policy, effect client.PolicyEff
 		}
 
 		printUnsigned(w, effect)
+
+		for _, line := range untaggedExamples(effect.Untagged) {
+			fmt.Fprintln(w, line)
+		}
+		printUntaggedEffect(w, effect, "would")
 	})
 
 	warnInversions(s.Cmd, effect.Inversions)

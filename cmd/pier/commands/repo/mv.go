@@ -63,6 +63,11 @@ func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 		return cli.Effect{}, err
 	}
 
+	change.UntaggedLimit, err = request.PreviewUntaggedLimit(s.ExplainUntagged)
+	if err != nil {
+		return cli.Effect{}, err
+	}
+
 	planned := cli.Effect{
 		Summary: repo.Name + " would be renamed to " + request.To,
 		Preview: plannedRename{RepositoryRequest: request, RuleChange: change},
@@ -86,6 +91,10 @@ func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 	hasRiskyRules := change.MayDelete() || change.MayBlock()
 	if hasRiskyRules {
 		planned.Summary += ", where policies could delete or block its " + cli.Counted(int(repo.Tags), "tag")
+	}
+	if change.UntaggedLimit != "" {
+		hasRiskyRules = true
+		planned.Details = append(planned.Details, cli.DescribeUntaggedLimit(request.To, change.UntaggedLimit))
 	}
 	if hasRiskyRules || preview.NeedsWarning() {
 		planned.Question = "Rename it?"

@@ -82,6 +82,7 @@ func CollectInSteps(s *cli.Session, request client.CollectRequest) error {
 
 		total.Removed += step.Removed
 		total.Freed += step.Freed
+		total.Untagged = step.Untagged
 		total.Kept = append(total.Kept, step.Kept...)
 		total.Waiting = append(total.Waiting, step.Waiting...)
 		if step.Resume == "" {
@@ -100,9 +101,12 @@ func CollectInSteps(s *cli.Session, request client.CollectRequest) error {
 	return s.Print(total, func(w io.Writer) { PrintGCResult(w, total) })
 }
 
-// PrintGCResult prints the space that a garbage collection has freed, and the nodes that have yet to free it.
+// PrintGCResult prints the space that a garbage collection has freed or spared, and the nodes that have yet to free it.
 func PrintGCResult(w io.Writer, c client.Collected) {
 	fmt.Fprintf(w, "freed %s\n", cli.FormatSize(c.Freed))
+	if c.Untagged > 0 {
+		fmt.Fprintf(w, "kept %s of untagged images; add --untagged to remove them too\n", cli.FormatSize(c.Untagged))
+	}
 	if len(c.Waiting) > 0 {
 		fmt.Fprintf(w, "%s did not answer, and will remove the files later\n", strings.Join(c.Waiting, ", "))
 	}

@@ -132,7 +132,8 @@ func (r *restoration) run() error {
 	return errors.Join(failures, restoreErr, printErr)
 }
 
-// describe says what the restore would do. It asks if a repository comes back public.
+// describe says what the restore would do. It asks if a repository comes back public, or would lose untagged
+// images under its new name.
 func (r *restoration) describe(entries []client.Deleted) (cli.Effect, error) {
 	names := deletedNames(entries)
 
@@ -149,6 +150,9 @@ func (r *restoration) describe(entries []client.Deleted) (cli.Effect, error) {
 	if err != nil {
 		return cli.Effect{}, err
 	}
+	if err := r.addUntaggedLimit(&planned, entries[0]); err != nil {
+		return cli.Effect{}, err
+	}
 	if r.session.DryRun && r.session.Format == "json" {
 		r.session.PrintDetails(planned) // The list of entries has no place for them.
 	}
@@ -157,6 +161,26 @@ func (r *restoration) describe(entries []client.Deleted) (cli.Effect, error) {
 	planned.Summary = cli.Counted(len(entries), "item") + " would be restored, except where a name is in use again"
 	planned.Preview = entries
 	return planned, nil
+}
+
+// addUntaggedLimit adds a warning and a question if a repository's new name keeps untagged images for a shorter time.
+func (r *restoration) addUntaggedLimit(planned *cli.Effect, entry client.Deleted) error {
+	if !isWholeRepository(entry) {
+		return nil
+	}
+
+	request := client.RepositoryRequest{Repository: entry.Repository, To: r.newName}
+	limit, err := request.PreviewUntaggedLimit(r.session.ExplainUntagged)
+	if cli.IsPermanent(err) {
+		return nil // The restore itself says best which permission is missing, or which name is invalid.
+	}
+	if err != nil || limit == "" {
+		return err
+	}
+
+	planned.Details = append(planned.Details, cli.DescribeUntaggedLimit(r.newName, limit))
+	planned.Question = cmp.Or(planned.Question, "Restore it?")
+	return nil
 }
 
 func (r *restoration) printResult(w io.Writer) {
@@ -330,6 +354,7 @@ func (r *restoration) restoreRepository(entry client.Deleted) error {
 
 	r.result.Began = append(r.result.Began, change.Began...)
 	r.result.Ended = append(r.result.Ended, change.Ended...)
+	r.result.UntaggedLimit = change.UntaggedLimit
 	return r.record(cli.Image{Repo: name}, err)
 }
 
@@ -460,7 +485,7 @@ func warnOfRetention(s *cli.Session, repo string, tags []string) {
 	for _, r := range client.RulesOf(applied...) {
 		isSelected := func(tag string) bool { return len(r.Tags) == 0 || pattern.NewTagList(r.Tags...).Match(tag) }
 
-		if strings.HasPrefix(r.Name, "keep-") && slices.ContainsFunc(tags, isSelected) {
+		if r.IsRetention() && slices.ContainsFunc(tags, isSelected) {
 			fmt.Fprintf(s.Cmd.ErrOrStderr(), "warning: the tag keeps its age, so the policy of %s may delete it again "+
 				"within an hour; `pier policy test '%s'` shows whether it does\n", r.Pattern, repo)
 			return

@@ -10,4 +10,9 @@ push ci/app:pr-{1,2} team/app:1.2
 crane tag registry.lan:5000/team/app:1.2 latest
 #> before pier image rm --purge
 push team/app:1.3
+fill sha256:5d0c1e7a92bf "$(crane digest registry.lan:5000/team/app:1.3 | cut -c 1-19)"
+push team/app:1.3
 crane tag registry.lan:5000/team/app:1.3 latest
+#> before pier image ls --untagged team/app -o json
+push team/app:1.3
+push team/app:1.3

@@ -1,5 +1,6 @@
 node
 push team/app:{v0.8,v0.9,v1.0,v1.1} ci/app:pr-{0,1,2}
+push ci/app:pr-2
 pier image tag team/app:v1.1 latest
 pier image rm --purge --yes ci/app:pr-0
 pier image rm --yes ci/app:pr-1

@@ -1,7 +1,6 @@
 package images_test
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -49,6 +48,7 @@ func (f signing) pushWithLayer(tag string) (manifest, layer digest.Digest) {
 func withRelease(t *testing.T, test func(f signing, signed build)) {
 	withSigner(t, 1, func(f signing) {
 		f.Propose(fsm.Finalize{To: fsm.Level})
+		f.setPolicy(client.Policy{KeepUntagged: "1h"})
 
 		platform := f.push(apitest.Runnable(""))
 		signed := f.signedRebuild("build-1", platform)
@@ -80,7 +80,6 @@ func TestImmediateCollectionFreesTheOtherImagesBesideARelease(t *testing.T) {
 
 				f.collect(onlyTrash)
 
-				// A later run would take the previous image of a tag that stayed in the trash for a deleted one.
 				if left, _, err := f.Nodes[0].State.Trash("prod/app", "", 10); err != nil || len(left) > 0 {
 					f.Errorf("the trash has %+v, %v, want nothing", left, err)
 				}
@@ -123,79 +122,152 @@ func TestImmediateCollectionKeepsWhatLeadsToANeededImage(t *testing.T) {
 	})
 }
 
-func TestImmediateCollectionKeepsAnImageThatIsTaggedJustBeforeItsPurge(t *testing.T) {
+// isSweep reports whether a command is a batch of a sweep that spares something.
+func isSweep(cmd fsm.Command) bool {
+	_, ok := fsm.Unwrap(cmd).(fsm.SweepExcept)
+	return ok
+}
+
+func TestImmediateCollectionKeepsAnImageThatIsTaggedJustBeforeItsSweep(t *testing.T) {
 	withRelease(t, func(f signing, _ build) {
 		promoted := f.push(apitest.Runnable(""))
 
 		// This log lets the push slip in after every check, so that only the state machine can notice it.
 		node := f.Nodes[0]
 		log := leaderLog{node.Log, func(cmd fsm.Command) error {
-			if _, isPurge := fsm.Unwrap(cmd).(fsm.Purge); isPurge {
+			if isSweep(cmd) {
 				f.tag("promoted", promoted)
 			}
 			return nil
 		}}
 
-		f.collectInSteps(log)
+		f.collectInSteps(log, images.CollectUnreferenced)
 		f.Must(node.State.ResolveTag("prod/app", "promoted"))
 	})
 }
 
-func TestImmediateCollectionKeepsAnImageThatComesIntoUseBetweenTwoPurges(t *testing.T) {
+func TestImmediateCollectionKeepsAnImageThatComesIntoUseBetweenTwoBatches(t *testing.T) {
 	withRelease(t, func(f signing, _ build) {
-		untagged := []digest.Digest{f.push(apitest.Runnable("")), f.push(apitest.Runnable(""))}
-		slices.Sort(untagged)
+		running, unused := f.push(apitest.Runnable("")), f.push(apitest.Runnable(""))
+		f.delete(f.pushIndex("", "", running).String())
+		f.delete(f.pushIndex("", "", unused).String())
 
+		// The first batch removes the indexes, and the second would remove their platforms.
 		node := f.Nodes[0]
 		log := leaderLog{node.Log, func(cmd fsm.Command) error {
-			if _, isPurge := fsm.Unwrap(cmd).(fsm.Purge); isPurge {
-				reportInUse(f, node, "prod/app@"+untagged[1].String())
+			if isSweep(cmd) {
+				reportInUse(f, node, "prod/app@"+running.String())
 			}
 			return nil
 		}}
 
 		all := images.New(images.Config{State: node.State.State, Blobs: node.Blobs(), Log: log})
-		f.Must(all.Repositories.Collect(f.Context(), propose.Internal("a test"), "prod/app", false, images.Step{}))
+		caller := propose.Internal("a test")
+		f.Must(all.Repositories.Collect(f.Context(), caller, "prod/app", images.CollectUnreferenced, images.Step{}))
 
-		f.wantStored("the first image", untagged[0], false)
-		f.wantStored("the image that has come into use", untagged[1], true)
+		f.wantStored("the unused image", unused, false)
+		f.wantStored("the image that has come into use", running, true)
 	})
 }
 
-func TestImmediateCollectionBesideAReleaseResumes(t *testing.T) {
-	withRelease(t, func(f signing, _ build) {
-		var layers []digest.Digest
-		for range 3 {
-			_, layer := f.pushWithLayer("")
-			layers = append(layers, layer)
-		}
+func TestImmediateCollectionSkipsTheRepositoryOfANeededImageUntilTheFinalization(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		f.Propose(fsm.Finalize{To: fsm.UntaggedLevel - 1})
+		running, unused := f.push(apitest.Runnable("")), f.push(apitest.Runnable(""))
+		reportInUse(f, f.Nodes[0], "prod/app@"+running.String())
 
-		if steps := f.collectInSteps(f.Nodes[0].Log); steps <= len(layers) {
-			f.Errorf("the collection took %d steps, want one for each of %d images, and more", steps, len(layers))
+		if warnings, want := f.collect(false), "left all of prod/app as it is"; !strings.Contains(warnings, want) {
+			f.Errorf("the collection warns %q, want %q", warnings, want)
 		}
-		for _, layer := range layers {
-			f.wantLayers("an untagged image", layer, false)
-		}
+		f.wantStored("the image in use", running, true)
+		f.wantStored("the other image", unused, true)
 	})
 }
 
-// collectInSteps runs an immediate garbage collection of all repositories in the shortest steps, and counts them.
-func (f signing) collectInSteps(log propose.Log) (steps int) {
+// A replaced release keeps the build from which it borrows its signature, for as long as the rule keeps the release.
+func TestKeptReleaseStaysSigned(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		f.Propose(fsm.Finalize{To: fsm.Level})
+		f.setPolicy(client.Policy{Undo: "1h"})
+
+		release := f.push(apitest.Runnable(""))
+		signed, unsigned := f.signedRebuild("build-1", release), f.rebuild("build-2", release)
+		f.tag("v1", release)
+		f.push(apitest.Runnable("v1"))
+		f.delete("build-1")
+		f.delete("build-2")
+
+		f.cleanUpFor(30 * time.Hour)
+		f.collect(true)
+		f.collect(false)
+		f.wantStored("an unsigned build", unsigned.index, false)
+		f.pull(release, 200)
+
+		f.collectInSteps(f.Nodes[0].Log, images.CollectUntagged)
+		f.wantStored("the signed build after a collection of untagged images", signed.index, false)
+		f.wantStored("the release after a collection of untagged images", release, false)
+	})
+}
+
+func TestCollectionOfUntaggedImagesSparesThoseThatAreNeeded(t *testing.T) {
+	withRelease(t, func(f signing, signed build) {
+		f.setPolicy(client.Policy{KeepUntagged: "forever", Undo: "1h"})
+
+		replaced, layer := f.pushWithLayer("latest")
+		running := f.push(apitest.Runnable("latest"))
+		f.push(apitest.Runnable("latest"))
+
+		f.cleanUpFor(4 * time.Hour)
+		reportInUse(f, f.Nodes[0], "prod/app@"+running.String())
+
+		f.collect(false)
+		f.wantStored("a replaced image after an ordinary collection", replaced, true)
+
+		f.collectInSteps(f.Nodes[0].Log, images.CollectUntagged)
+		f.wantLayers("a replaced image", layer, false)
+		f.wantStored("a replaced image in use", running, true)
+		f.wantStored("the build of a release", signed.index, true)
+	})
+}
+
+func TestCleanupAppliesAShortenedRuleToAllButTheImagesInUse(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		f.Propose(fsm.Finalize{To: fsm.Level})
+		f.setPolicy(client.Policy{Undo: "1h"})
+
+		replaced, running := f.push(apitest.Runnable("latest")), f.push(apitest.Runnable("latest"))
+		f.push(apitest.Runnable("latest"))
+
+		f.cleanUpFor(30 * time.Hour)
+		f.wantStored("a replaced image under the default rule", replaced, true)
+
+		reportInUse(f, f.Nodes[0], "prod/app@"+running.String())
+		f.setPolicy(client.Policy{KeepUntagged: "5h"})
+
+		f.cleanUpFor(27 * time.Hour)
+		f.wantStored("a replaced image a day after the rule was shortened", replaced, false)
+		f.wantStored("a replaced image in use", running, true)
+	})
+}
+
+// collectInSteps runs an immediate garbage collection of all repositories in the shortest steps.
+func (f signing) collectInSteps(log propose.Log, scope images.Scope) {
 	f.Helper()
 
 	node := f.Nodes[0]
 	all := images.New(images.Config{State: node.State.State, Blobs: node.Blobs(), Log: log})
 
-	for step := (images.Step{Until: time.Now().Add(-time.Second)}); steps < 100; {
-		collected, err := all.Repositories.Collect(f.Context(), propose.Internal("a test"), "", false, step)
+	const maxSteps = 100
+	step := images.Step{Until: time.Now().Add(-time.Second)}
+
+	for range maxSteps {
+		collected, err := all.Repositories.Collect(f.Context(), propose.Internal("a test"), "", scope, step)
 		f.Must(nil, err)
 
-		steps++
 		if step.Resume = collected.Resume; step.Resume == "" {
-			return steps
+			return
 		}
 	}
 
-	f.Fatalf("the collection hasn't ended after %d steps", steps)
-	return steps
+	f.Fatalf("the collection hasn't ended after %d steps", maxSteps)
 }

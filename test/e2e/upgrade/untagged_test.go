@@ -1,0 +1,109 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/validate"
+
+	"pier/api/client"
+	"pier/test/kit/process"
+)
+
+const untaggedRepo = "deployed/app"
+
+// untaggedImages holds the digests of two images that the previous version has scheduled for removal.
+type untaggedImages struct {
+	t                 *testing.T
+	robot             login
+	replaced, deleted string
+}
+
+func createUntaggedImages(t *testing.T, n *process.Node, robot login) untaggedImages {
+	push := func(tag string) string {
+		img, _, err := newImage()
+		must(t, err)
+
+		ref, refErr := name.NewTag(hostOf(n)+"/"+untaggedRepo+":"+tag, name.Insecure)
+		d, digestErr := img.Digest()
+		must(t, errors.Join(refErr, digestErr))
+
+		must(t, repeat(t.Context(), func(ctx context.Context) error { return remote.Write(ref, img, robot.options(ctx)...) }))
+		return d.String()
+	}
+
+	u := untaggedImages{t: t, robot: robot, replaced: push("latest"), deleted: push("mistake")}
+	push("latest")
+	change(t, n, "", "tag rm "+untaggedRepo+":mistake")
+
+	u.wantScheduled(n)
+	return u
+}
+
+func hostOf(n *process.Node) string { return strings.TrimPrefix(n.URL, "http://") }
+
+// removalDates reports for each untagged image whether a node has scheduled its removal.
+func (u untaggedImages) removalDates(n *process.Node) map[string]bool {
+	var listed []client.UntaggedImage
+	must(u.t, repeat(u.t.Context(), func(ctx context.Context) error {
+		out, err := n.Pier(ctx, "image", "ls", "--untagged", untaggedRepo, "-o", "json")
+		return errors.Join(err, json.Unmarshal([]byte(out), &listed))
+	}))
+
+	isScheduled := make(map[string]bool)
+	for _, image := range listed {
+		isScheduled[image.Digest] = !image.Reasons[0].Until.IsZero()
+	}
+	return isScheduled
+}
+
+func (u untaggedImages) wantScheduled(n *process.Node) {
+	u.t.Helper()
+
+	if got := u.removalDates(n); !got[u.replaced] || !got[u.deleted] {
+		u.t.Errorf("%s has scheduled these removals: %v; want both untagged images", n.Name, got)
+	}
+}
+
+// wantOldRules checks that the keep-untagged rule has no effect before the finalization, and can't be set.
+func (u untaggedImages) wantOldRules(n *process.Node) {
+	u.t.Helper()
+	u.wantScheduled(n)
+
+	_, err := runConfirmed(u.t, n, "", "policy set deployed/** --keep-untagged forever")
+	wantProblem(u.t, "set the rule before the finalization", err, "pier cluster finalize")
+}
+
+// wantKept checks that the replaced image survives an immediate garbage collection, unlike the deleted one.
+func (u untaggedImages) wantKept(nodes []*process.Node) {
+	u.t.Helper()
+
+	if got := u.removalDates(nodes[0]); got[u.replaced] || !got[u.deleted] {
+		u.t.Errorf("scheduled removals after the finalization: %v; want only the deleted image %s", got, u.deleted)
+	}
+	change(u.t, nodes[0], "", "storage gc --now "+untaggedRepo)
+
+	for _, n := range nodes {
+		ref, err := name.NewDigest(hostOf(n)+"/"+untaggedRepo+"@"+u.replaced, name.Insecure)
+		must(u.t, err)
+
+		must(u.t, repeat(u.t.Context(), func(ctx context.Context) error {
+			img, err := remote.Image(ref, u.robot.options(ctx)...)
+			if err != nil {
+				return err
+			}
+			return validate.Image(img)
+		}))
+	}
+
+	if got := u.removalDates(nodes[0]); len(got) != 1 {
+		u.t.Errorf("untagged images after the collection: %v; want only the replaced image %s", got, u.replaced)
+	}
+}
