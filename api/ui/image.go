@@ -36,6 +36,7 @@ type imageViews struct {
 	reports    *report.Reader
 	isMirrored func(oci.Repo) bool
 	preview    func(context.Context, *httpguard.Session, client.PreviewRequest) (client.Preview, error)
+	outlook    func(context.Context, *httpguard.Session, oci.Repo, digest.Digest) (client.Outlook, error)
 }
 
 // image returns the page of an image, or its raw manifest if the query asks for that.
@@ -70,6 +71,11 @@ func (im imageViews) image(r *http.Request, s *httpguard.Session, ref reference)
 	im.addContents(r, s, &page, info)
 	if s.MayPush(ref.repo) {
 		im.compareWithPrevious(r.Context(), &page, ref, d)
+	}
+
+	page.Untagged, err = im.outlook(r.Context(), s, ref.repo, d)
+	if err != nil {
+		return nil, err
 	}
 
 	err = im.addWarnings(r.Context(), s, &page)

@@ -220,8 +220,12 @@ func (p policyPages) save(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	saved := html.Say(html.SavedPolicy, policy.Pattern)
-	html.SetNotice(w, slices.Concat(saved, rulesNotice(effect.RuleChange), fallbackNotice(effect.Fallbacks...)))
+	saved := slices.Concat(html.Say(html.SavedPolicy, policy.Pattern), rulesNotice(effect.RuleChange))
+	if effect.UntaggedStay {
+		saved = append(saved, html.Say(html.UntaggedStay)...)
+	}
+
+	html.SetNotice(w, slices.Concat(saved, fallbackNotice(effect.Fallbacks...)))
 	return nil
 }
 
@@ -255,6 +259,7 @@ func parsePolicy(form url.Values) (client.Policy, error) {
 		Pattern:       form.Get("pattern"),
 		Namespace:     form.Get("namespace"),
 		Undo:          form.Get("undo"),
+		KeepUntagged:  form.Get("keep-untagged"),
 		Quota:         quota,
 		Immutable:     splitNames(form.Get("immutable")),
 		KeepLast:      keepLast,

@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
@@ -12,6 +13,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access/httpguard"
+	"pier/api/admin"
 	"pier/api/client"
 	"pier/api/ui/html"
 	"pier/fsm"
@@ -321,17 +323,30 @@ func (p repositoryPages) describeTags(repo oci.Repo, names []oci.Tag) []fsm.TagI
 }
 
 // policy returns the combined rules of the policies that match a repository.
-func (p repositoryPages) policy(s *httpguard.Session, repo oci.Repo) (html.Policy, error) {
+func (p repositoryPages) policy(r *http.Request, s *httpguard.Session, repo oci.Repo) (html.Policy, error) {
 	applied, rules, err := p.catalog.PoliciesOf(repo)
 	if err != nil {
 		return html.Policy{}, err
 	}
 
 	view := html.Policy{
+		Undo:          time.Duration(cmp.Or(rules.Undo, fsm.DefaultUndo)) * time.Hour,
 		Immutable:     rules.Immutable,
 		SparseIndexes: rules.SparseIndexes,
 		Signers:       rules.Signers,
 		SignedTags:    rules.SignedTags,
+	}
+
+	name := client.AppliedPoliciesRequest{Repository: string(repo)}
+	untagged, err := admin.CallFromPage(p.admin, s.Request, r, client.ExplainUntagged, name)
+	if err != nil {
+		return html.Policy{}, err
+	}
+
+	view.Mirrored = untagged.Mirrored
+	view.KeepsUntagged = untagged.Period != ""
+	if !rules.KeepsUntaggedForever() {
+		view.UntaggedLimit = time.Duration(rules.UntaggedHours()) * time.Hour
 	}
 
 	for _, gate := range fsm.ScanGatesOf(applied) {

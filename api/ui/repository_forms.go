@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -17,6 +18,9 @@ import (
 	"pier/internal/oci"
 )
 
+var errNoImageSelected = apierr.New(http.StatusBadRequest, apierr.Invalid,
+	"select at least one untagged image in the list first")
+
 // repositoryForms handles the forms that change repositories and their tags.
 type repositoryForms struct{ *UI }
 
@@ -29,7 +33,7 @@ func (p repositoryForms) route() {
 	p.mux.Handle("POST /-/tags/delete", submitWithNotice(p.UI, client.DeleteImages, parseSelection, tagsDeletedNotice))
 
 	p.mux.Handle("GET /-/image/delete", p.page(needsOnRepository(httpguard.Delete), p.confirmImageDeletion))
-	p.mux.Handle("POST /-/image/delete", submitWithNotice(p.UI, client.DeleteImages, parseImage, imageDeletedNotice))
+	p.mux.Handle("POST /-/image/delete", p.form(p.deleteUntagged))
 
 	p.mux.Handle("GET /-/purge", p.page(needsOnRepository(httpguard.Purge), p.confirmPurge))
 	p.mux.Handle("POST /-/purge", submitWithNotice(p.UI, client.Purge, parsePurge, p.purgedNotice))
@@ -61,7 +65,7 @@ func (p repositoryForms) selection(r *http.Request, s *httpguard.Session, digest
 	}
 
 	var err error
-	page.Preview, err = p.admin.Repositories.Preview(r.Context(), s, selected)
+	page.Preview, err = p.admin.Repositories.PreviewWithEarlier(r.Context(), s, selected)
 
 	for _, entry := range page.Preview.Affected {
 		i := slices.IndexFunc(page.Images, func(image html.Selected) bool { return image.Digest == entry.Digest })
@@ -95,23 +99,16 @@ func (p repositoryForms) confirmDeletion(r *http.Request, s *httpguard.Session) 
 	return page, nil
 }
 
-// selectedImage builds a confirmation page for the one image that the query names.
-func (p repositoryForms) selectedImage(r *http.Request, s *httpguard.Session) (html.Confirmation, error) {
-	page, err := p.selection(r, s, []string{r.URL.Query().Get("image")})
-	if err != nil {
-		return page, err
-	}
-	if len(page.Images) != 1 {
-		return page, fsm.ErrManifestUnknown
-	}
-	return page, nil
-}
-
-// confirmImageDeletion asks the visitor to confirm the deletion of an image from the list of untagged images.
+// confirmImageDeletion asks the visitor to confirm the deletion of a selection from the list of untagged images.
 func (p repositoryForms) confirmImageDeletion(r *http.Request, s *httpguard.Session) (html.Body, error) {
-	page, err := p.selectedImage(r, s)
+	page, err := p.selection(r, s, r.URL.Query()["image"])
 	if err != nil {
 		return nil, err
+	}
+
+	page.Images = slices.DeleteFunc(page.Images, func(image html.Selected) bool { return len(image.Tags) > 0 })
+	if len(page.Images) == 0 {
+		return nil, errNoImageSelected
 	}
 
 	page.WholeImage = true
@@ -121,9 +118,12 @@ func (p repositoryForms) confirmImageDeletion(r *http.Request, s *httpguard.Sess
 
 // confirmPurge asks the visitor to confirm the permanent removal of one image.
 func (p repositoryForms) confirmPurge(r *http.Request, s *httpguard.Session) (html.Body, error) {
-	page, err := p.selectedImage(r, s)
+	page, err := p.selection(r, s, []string{r.URL.Query().Get("image")})
 	if err != nil {
 		return nil, err
+	}
+	if len(page.Images) != 1 {
+		return nil, fsm.ErrManifestUnknown
 	}
 
 	page.Purge = true
@@ -198,12 +198,57 @@ func tagsDeletedNotice(_ url.Values, req client.DeleteRequest, result client.Del
 	return notice
 }
 
-func parseImage(form url.Values) client.DeleteRequest {
-	return client.DeleteRequest{Repository: form.Get("repository"), Digest: form.Get("digest")}
+// deleteUntagged moves the images in the space-separated "digest" field to the trash. It skips those that have been
+// tagged since the visitor selected them, for example by a rollback, because their tags would go too.
+func (p repositoryForms) deleteUntagged(w http.ResponseWriter, r *http.Request) error {
+	info := request.Of(w)
+	repo := r.PostForm.Get("repository")
+
+	selected := strings.Fields(r.PostForm.Get("digest"))
+	if len(selected) == 0 {
+		return errNoImageSelected
+	}
+
+	selection := client.PreviewRequest{Repository: repo, Digests: strings.Join(selected, " ")}
+	preview, err := admin.CallFromPage(p.admin, info, r, client.PreviewChange, selection)
+	if err != nil {
+		return err
+	}
+
+	deleted := 0
+	for _, image := range preview.Affected {
+		if image.Tag != "" {
+			continue
+		}
+
+		deletion := client.DeleteRequest{Repository: repo, Digest: image.Digest}
+		_, err := admin.CallFromPage(p.admin, info, r, client.DeleteImages, deletion)
+		if errors.Is(err, fsm.ErrManifestUnknown) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		deleted++
+	}
+
+	html.SetNotice(w, imagesDeletedNotice(repo, selected, deleted))
+	return nil
 }
 
-func imageDeletedNotice(_ url.Values, req client.DeleteRequest, _ client.DeleteAnswer) html.Notice {
-	return html.Say(html.DeletedOne, req.Repository+"@"+html.Short(req.Digest))
+func imagesDeletedNotice(repo string, selected []string, deleted int) html.Notice {
+	if len(selected) == 1 && deleted == 1 {
+		return html.Say(html.DeletedOne, repo+"@"+html.Short(selected[0]))
+	}
+
+	var notice html.Notice
+	if deleted > 0 {
+		notice = html.Say(html.DeletedImages, strconv.Itoa(deleted), strconv.Itoa(len(selected)))
+	}
+	if deleted < len(selected) {
+		notice = append(notice, html.Say(html.ImagesHaveChanged)...)
+	}
+	return notice
 }
 
 func parsePurge(form url.Values) client.PurgeRequest {
@@ -221,7 +266,7 @@ func (p repositoryForms) purgedNotice(form url.Values, req client.PurgeRequest, 
 	if result.Blocked {
 		notice = append(notice, html.Say(html.ImageIsBlocked)...)
 	}
-	return append(notice, leftoversNotice(result)...)
+	return slices.Concat(notice, html.EarlierNotice(result.Earlier), leftoversNotice(result))
 }
 
 // leftoversNotice reports what remains after purging an image or emptying the trash: layers that other images share,
@@ -284,6 +329,13 @@ func isUnexpected(err error) bool {
 	return err != nil && apierr.From(err).Status != http.StatusForbidden
 }
 
+// previewUntaggedLimit returns the client.RuleChange.UntaggedLimit of giving a repository a new name.
+func (p *UI) previewUntaggedLimit(info *request.Info, r *http.Request, in client.RepositoryRequest) (string, error) {
+	return in.PreviewUntaggedLimit(func(name client.AppliedPoliciesRequest) (client.UntaggedRule, error) {
+		return admin.CallFromPage(p.admin, info, r, client.ExplainUntagged, name)
+	})
+}
+
 // rename renames a repository. It asks first if that is risky.
 func (p repositoryForms) rename(w http.ResponseWriter, r *http.Request) error {
 	info := request.Of(w)
@@ -298,6 +350,11 @@ func (p repositoryForms) rename(w http.ResponseWriter, r *http.Request) error {
 
 	names := client.ReadersRequest{Repository: in.To, From: in.Repository}
 	rules.NewReaders, err = admin.CallFromPage(p.admin, info, r, client.PreviewReaders, names)
+	if isUnexpected(err) {
+		return err
+	}
+
+	rules.UntaggedLimit, err = p.previewUntaggedLimit(info, r, in)
 	if isUnexpected(err) {
 		return err
 	}

@@ -45,11 +45,33 @@ func (p repositoryPages) addTab(r *http.Request, s *httpguard.Session, page *htm
 	case "access":
 		page.Access, err = p.accessTo(s, repo)
 	case "settings":
-		page.Policy, err = p.policy(s, repo)
+		err = p.addSettings(r, s, page)
 	default:
 		page.Tab = ""
 		err = p.addTags(r, s, page)
 	}
+	return err
+}
+
+// addSettings adds the repository's rules, and the space that its untagged images hold.
+func (p repositoryPages) addSettings(r *http.Request, s *httpguard.Session, page *html.Tags) error {
+	repo := oci.Repo(page.Name)
+
+	var err error
+	page.Policy, err = p.policy(r, s, repo)
+	if err != nil || !page.MayPush {
+		return err
+	}
+
+	// Measuring may read the whole repository.
+	scan, err := p.Scans.Acquire(r.Context(), s.Request.Source, 1, nil)
+	if err != nil {
+		return err
+	}
+	defer scan.Release()
+
+	unused, err := p.admin.Repositories.Unused(s, repo)
+	page.Space = &html.Space{Reclaimable: unused.Reclaimable, Untagged: unused.Untagged}
 	return err
 }
 

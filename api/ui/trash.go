@@ -84,7 +84,8 @@ func (p trashPage) item(s *httpguard.Session, deleted client.Deleted) html.Trash
 	}
 }
 
-// restoreRepository restores a deleted repository. It asks first if the repository would be public.
+// restoreRepository restores a deleted repository. It asks first if the repository would be public, or would lose
+// untagged images under its new name.
 func (p trashPage) restoreRepository(w http.ResponseWriter, r *http.Request) error {
 	info := request.Of(w)
 	in := parseRepository(r.PostForm)
@@ -95,12 +96,18 @@ func (p trashPage) restoreRepository(w http.ResponseWriter, r *http.Request) err
 		return err
 	}
 
-	if readers.IsPublic() && !r.PostForm.Has("confirmed") {
+	limit, err := p.previewUntaggedLimit(info, r, in)
+	if isUnexpected(err) {
+		return err
+	}
+
+	isRisky := readers.IsPublic() || limit != ""
+	if isRisky && !r.PostForm.Has("confirmed") {
 		return p.ask(w, r, html.Confirmation{
 			Repository: in.Repository,
 			NewName:    name,
 			Restore:    true,
-			Rules:      client.RuleChange{NewReaders: readers},
+			Rules:      client.RuleChange{NewReaders: readers, UntaggedLimit: limit},
 			Back:       "/-/trash",
 		})
 	}

@@ -118,6 +118,7 @@ func (p *UI) routeAll() {
 		reports:    p.cfg.Images.Reports,
 		isMirrored: p.isMirrored,
 		preview:    p.admin.Repositories.Preview,
+		outlook:    p.admin.Repositories.Outlook,
 	}
 	homePage{p, details}.route()
 	repositoryPages{p, details}.route()

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"pier/api/client"
@@ -35,9 +36,15 @@ const (
 	MoreToRestore     = "More tags match. Repeat this step to restore them."
 	DeletedOne        = "Deleted %s. You can restore it from the trash."
 	DeletedTags       = "Deleted %s of %s tags. You can restore them from the trash."
+	DeletedImages     = "Deleted %s of %s images. You can restore them from the trash."
+	ImagesHaveChanged = "Images that were tagged or deleted in the meantime were skipped."
+	EarlierRemain     = "Earlier images of its tags remain, and may contain the same secret: %s."
+	EarlierMayRemain  = "More earlier images may remain, because there are too many untagged images to search them all."
+	PurgeEarlier      = "Find them on the Untagged and History tabs or in the trash, and purge each one."
 	Renamed           = "Renamed %s to %s."
 	RulesEnded        = "These rules no longer apply: %s."
 	RulesBegan        = "These rules apply now: %s."
+	UntaggedStay      = "Replaced images and those pushed by digest stay forever, unless you limit untagged images."
 	BecomesPublic     = "The images become public: anyone can pull them without logging in."
 	BecomesInternal   = "The images become readable for every account."
 	BecomesReadable   = "The images become readable for %s."
@@ -67,9 +74,10 @@ const (
 // noticeTexts lists the sentences that TakeNotice accepts from a cookie.
 var noticeTexts = []string{
 	RestoredTags, TagsAreTaken, NotRestored, MoreToRestore, ChangedPassword,
-	BecomesPublic, BecomesInternal, BecomesReadable, HasHiddenReaders,
+	BecomesPublic, BecomesInternal, BecomesReadable, HasHiddenReaders, UntaggedStay,
 	RolledBack, Restored, DeletedOne, DeletedTags, Renamed, RulesEnded, RulesBegan, SavedPolicy, Purged, EmptiedTrash,
-	ImagesStay, LayersStay, NodesWillCatchUp,
+	ImagesStay, LayersStay, NodesWillCatchUp, DeletedImages, ImagesHaveChanged,
+	EarlierRemain, EarlierMayRemain, PurgeEarlier,
 	SomeTagsHaveMoved, SavedUpstream, RemovedUpstream, UpstreamAnswers, AcceptedMove,
 	NotCopied, RemovedWebhook, EventsToSend, ReceiverFails, NotAllowed, ImageIsBlocked, ClientsFallBack, PreventFallback,
 }
@@ -90,6 +98,22 @@ func ReadersNotice(readers client.NewReaders) Notice {
 		notice = append(notice, Say(HasHiddenReaders)...)
 	}
 	return notice
+}
+
+// EarlierNotice says how many earlier images a purge leaves. It is empty if there are none.
+func EarlierNotice(earlier client.EarlierImages) Notice {
+	var notice Notice
+	if len(earlier.Images) > 0 {
+		notice = Say(EarlierRemain, strconv.Itoa(len(earlier.Images)))
+	}
+	if earlier.Incomplete {
+		notice = append(notice, Say(EarlierMayRemain)...)
+	}
+
+	if len(notice) == 0 {
+		return nil
+	}
+	return append(notice, Say(PurgeEarlier)...)
 }
 
 const (

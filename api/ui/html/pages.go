@@ -162,6 +162,9 @@ type Tags struct {
 	// Untagged is a page of the untagged images. It is set on their own tab, and in place of an empty list of tags.
 	Untagged client.UntaggedPage
 
+	// Space is set on the Settings tab, if the visitor may push. It is too costly for the other tabs.
+	Space *Space
+
 	// Texts holds the stored description and README.
 	Texts client.RepositoryTexts
 
@@ -189,14 +192,14 @@ type Tags struct {
 	MayDelete bool
 }
 
-// Confirmation is the page that asks before deleting the tags of some images or purging one image, and before a risky
+// Confirmation is the page that asks before deleting some tags or images, before purging one image, and before a risky
 // rename or deletion of a repository.
 type Confirmation struct {
 	Repository string
 	Purge      bool
 	Images     []Selected
 	Preview    client.Preview
-	// WholeImage is set for the deletion of one image by its digest.
+	// WholeImage is set for the deletion of untagged images by their digests.
 	WholeImage bool
 	// WholeRepository is set for the deletion of the repository.
 	WholeRepository bool
@@ -214,8 +217,13 @@ type Confirmation struct {
 // Readers says who would gain access.
 func (c Confirmation) Readers() Notice { return ReadersNotice(c.Rules.NewReaders) }
 
+// Earlier says which earlier images a purge would leave.
+func (c Confirmation) Earlier() Notice { return EarlierNotice(c.Preview.Earlier) }
+
 // HasRiskyRules reports whether the policies of the new name could delete or block images.
-func (c Confirmation) HasRiskyRules() bool { return c.Rules.MayDelete() || c.Rules.MayBlock() }
+func (c Confirmation) HasRiskyRules() bool {
+	return c.Rules.MayDelete() || c.Rules.MayBlock() || c.Rules.UntaggedLimit != ""
+}
 
 // Selected is an image that the visitor has selected for deletion, with all of its tags.
 type Selected struct {
@@ -269,6 +277,8 @@ type Image struct {
 	Type string
 	// Subject is the reference of the image that this manifest is attached to, if any.
 	Subject string
+	// Untagged says what keeps an image without a tag. It is empty unless the visitor may push.
+	Untagged client.Outlook
 	// Artifact is nil for container images, which have Layers instead.
 	Artifact *Artifact
 	// NoPlatform is set for an index if none of its platforms is in the repository.

@@ -15,6 +15,14 @@ type Policy struct {
 	Retention []RetentionRule
 	Immutable pattern.TagList
 
+	// Undo is the undo period.
+	Undo time.Duration
+	// KeepsUntagged reports whether the keep-untagged rule applies. UntaggedLimit is its period, or 0 for forever.
+	KeepsUntagged bool
+	UntaggedLimit time.Duration
+	// Mirrored reports that the rule doesn't apply because the repository is mirrored.
+	Mirrored bool
+
 	Quotas        []Quota
 	SparseIndexes bool
 

@@ -12,6 +12,12 @@ type Rollback struct {
 	To  Move
 }
 
+// Space says how many bytes the images without a tag take in a repository.
+type Space struct {
+	// Reclaimable only waits for garbage collection, whereas the keep-untagged rule keeps Untagged.
+	Reclaimable, Untagged int64
+}
+
 // RepositoryAccess says who may access a repository.
 type RepositoryAccess struct {
 	// Grants lists the grants that apply to the repository, as far as the visitor manages them.

@@ -70,6 +70,11 @@ var predicates = map[string]predicate{
 	"/policy/test":          {"test", "tested", "a policy for `1`|a policy"},
 	"/policy/run":           {"run", "ran", "the retention policies"},
 
+	"/collection/now untagged": {
+		"remove", "removed",
+		"the unused and untagged images of `repository`|all unused and untagged images",
+	},
+
 	"/in-use/set":  {"report", "reported", "the images in use in `1`|images in use"},
 	"/in-use/test": {"test", "tested", "the in-use list `1`|an in-use list"},
 	"/in-use/remove": {

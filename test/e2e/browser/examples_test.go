@@ -363,7 +363,7 @@ func cluster() html.Cluster {
 	c := html.Cluster{Self: "cedar", MayCheck: true, Checked: true, Passed: 58, Findings: []client.Finding{
 		{
 			Node: "fir", Level: "warning", Message: "the disk is nearly full: 31 GiB free, 20 GiB of it reserved",
-			Remedy: "`pier storage gc --now` frees 12 GiB of deleted and replaced images; " +
+			Remedy: "`pier storage gc --now` frees 12 GiB of deleted images and other garbage; " +
 				"or delete images (`pier storage du` shows the largest repositories) or enlarge the disk; --disk-reserve sets how much space is kept free",
 		},
 		{

@@ -44,14 +44,17 @@ func repositoryTab(tab string) html.Tags {
 // untaggedTab returns a repository's page with one untagged image for each reason to keep it.
 func untaggedTab() html.Tags {
 	page := repositoryTab("untagged")
-	page.Untagged.Next = digestOf("4")
+	page.Untagged.Next = digestOf("5")
+	formerTags := []string{"latest", "feature-checkout-with-saved-cards-and-invoices-b3f0c2e", "", "", "stable"}
 
 	for digit, reason := range []client.Reason{
-		{Until: ago(-9 * day)}, {Pinned: true}, {Cached: true}, {InUse: []client.InUse{{Name: "production"}}},
+		{KeptByRule: true}, {Until: ago(-9 * day)}, {Pinned: true}, {Cached: true},
+		{InUse: []client.InUse{{Name: "production"}}},
 	} {
 		page.Untagged.Images = append(page.Untagged.Images, client.UntaggedImage{
 			Digest: digestOf(strconv.Itoa(digit + 1)), Bytes: 84 * mega, Platforms: []string{"linux/amd64"},
 			Pushed: ago(5 * day), By: "ci-deploy", Reasons: []client.Reason{reason},
+			FormerTag: formerTags[digit], Since: ago(2 * day),
 		})
 	}
 	return page
@@ -69,6 +72,11 @@ func repositoryExamples() []example {
 	var inUse client.Preview
 	inUse.Add(client.Affected{Tag: "stable", InUse: []client.InUse{{Name: "production", Reported: ago(0)}}})
 
+	settings := repositoryTab("settings")
+	settings.Space = &html.Space{Reclaimable: 84 * mega, Untagged: 3400 * mega}
+
+	earlier := client.Preview{Earlier: client.EarlierImages{Images: []string{"platform/api@" + digestOf("2")}}}
+
 	return []example{
 		{"namespace", namespaceWith(platformRepositories()), func(f *html.Frame) {
 			f.Problem = html.Problem{Down: []string{"birch"}, Unwritable: []string{"fir"}}
@@ -82,10 +90,12 @@ func repositoryExamples() []example {
 		{"repository-edit", repositoryTab("edit"), nil},
 		{"repository-history", repositoryTab("history"), nil},
 		{"repository-access", repositoryTab("access"), nil},
-		{"repository-settings", repositoryTab("settings"), nil},
+		{"repository-settings", settings, nil},
 		{"delete-tags", html.Confirmation{Repository: "platform/api", Images: images, Back: "/"}, nil},
 		{"delete-in-use", html.Confirmation{Repository: "platform/api", Images: images, Back: "/", Preview: inUse}, nil},
-		{"purge", html.Confirmation{Repository: "platform/api", Images: images[:1], Back: "/", Purge: true}, nil},
+		{"purge", html.Confirmation{
+			Repository: "platform/api", Images: images[:1], Back: "/", Purge: true, Preview: earlier,
+		}, nil},
 		{"policies", html.Policies{MayChange: true, Rows: []html.PolicyRow{
 			{
 				Pattern: "**", Rules: []client.Rule{rule("undo", "30d"), rule("quota", "2.0 TiB")},
