@@ -133,6 +133,7 @@ func New(
 			overview:     o.Overview,
 			remote:       new(atomic.Pointer[remoteFindings]),
 			causes:       new(atomic.Pointer[[]client.Finding]),
+			untagged:     new(limits.Costly[map[string]untaggedInQuota]),
 			latest:       new(atomic.Pointer[[]client.Finding]),
 		},
 		access: control,

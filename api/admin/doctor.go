@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/overview"
+	"pier/internal/limits"
 	"pier/internal/model"
 )
 
@@ -60,12 +61,13 @@ type Doctor struct {
 	remote       *atomic.Pointer[remoteFindings]
 	latest       *atomic.Pointer[[]client.Finding] // the result of the last call of Unattended
 	causes       *atomic.Pointer[[]client.Finding] // see latestCauses
+	untagged     *limits.Costly[map[string]untaggedInQuota]
 
 	// The following fields are only ever set on a copy of the Doctor.
 
 	// unattended is true if the checks run in the background, rather than for a user.
 	unattended bool
-	// brief omits the checks that contact other services or read all scan reports.
+	// brief omits the checks that contact other services, or read all scan reports or whole repositories.
 	brief bool
 }
 
@@ -180,7 +182,7 @@ func (d Doctor) findings(
 
 	// The checks that may have to wait for the network run concurrently.
 	var checks sync.WaitGroup
-	var local, quorum, rotation, syncRuns, hazards, scans []client.Finding
+	var local, quorum, rotation, syncRuns, hazards, scans, quotas []client.Finding
 	checks.Go(func() { local = d.diagnose(ctx).Findings })
 
 	// A halted node can't tell whether the others have a quorum.
@@ -193,6 +195,7 @@ func (d Doctor) findings(
 		checks.Go(func() { hazards = d.buckets.checkHazards(ctx) })
 		checks.Go(func() { syncRuns = d.upstreams.checkSyncRuns(ctx) })
 		checks.Go(func() { scans = d.checkScans(ctx) })
+		checks.Go(func() { quotas = d.checkQuotas() })
 	}
 
 	peers := make([][]client.Finding, len(nodes))
@@ -210,6 +213,7 @@ func (d Doctor) findings(
 		d.checkNamespaces(),
 		d.checkBackup(),
 		scans,
+		quotas,
 		quorum,
 		checkPushes(status),
 		[]client.Finding{checkVersions(nodes)},

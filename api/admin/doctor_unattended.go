@@ -27,7 +27,7 @@ var coveredByStatus = []string{
 type Coverage struct {
 	// Cluster adds the other nodes and the cluster-wide checks to the checks of this node.
 	Cluster bool
-	// AllWarnings adds the checks that contact other services or read all scan reports.
+	// AllWarnings adds the checks that contact other services, or read all scan reports or whole repositories.
 	AllWarnings bool
 }
 

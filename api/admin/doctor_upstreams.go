@@ -158,7 +158,8 @@ func (us upstreams) checkQuotas() []client.Finding {
 	for _, pattern := range us.mirror.FullQuotas(recentFailure) {
 		findings = append(findings, client.Warning("quota "+pattern,
 			client.Textf("mirrored images don't fit in the quota of %s, and too few layers can be evicted", pattern),
-			client.Textf("new images can't be cached; raise the quota, or delete images and run `pier storage gc --now`")))
+			client.Textf("new images can't be cached; raise the quota, or delete images and run `pier storage gc --now`; "+
+				"add --untagged to remove replaced images too")))
 	}
 	return findings
 }

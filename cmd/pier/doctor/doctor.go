@@ -16,7 +16,7 @@ import (
 	"pier/internal/limits"
 )
 
-// Doctor checks a running node. Its fields are the node's settings and components, and must all be set.
+// Doctor checks a running node. Its exported fields are the node's settings and components, and must all be set.
 type Doctor struct {
 	Config       config.Config
 	Cluster      *cluster.Cluster
@@ -34,6 +34,8 @@ type Doctor struct {
 	KeepalivedSilence func() time.Duration
 	// NextConfig returns the settings of the next start, with an error if that start would refuse them.
 	NextConfig func(context.Context) (config.Config, error)
+
+	unused limits.Costly[fsm.UnusedSpace]
 }
 
 // Examine runs all checks that apply to this node and returns their findings, including those that found nothing wrong.

@@ -147,14 +147,23 @@ func (d *Doctor) checkDisk() client.Finding {
 
 	space := describeSpace(usage)
 	if usage.Fits(max(usage.Reserve, store.UploadSpace)) {
+		if finding, ok := checkUntaggedOnDisk(usage, d.unusedSpace); ok {
+			return finding
+		}
 		return client.Fine(check, space.String())
 	}
 
 	remedy := client.Textf("delete images (`pier storage du` shows the largest repositories) or enlarge the disk; " +
 		"--disk-reserve sets how much space is kept free")
-	if size := d.reclaimable(); size > 0 {
-		remedy = client.Textf("`pier storage gc --now` frees %s of deleted and replaced images; or %s",
-			units.FormatSize(size), remedy)
+
+	unused := d.unusedSpace()
+	if unused.Untagged > 0 {
+		remedy = client.Textf("untagged images hold %s: %s; or %s",
+			units.FormatSize(unused.Untagged), untaggedRemedy(), remedy)
+	}
+	if unused.Reclaimable > 0 {
+		remedy = client.Textf("`pier storage gc --now` frees %s of deleted images and other garbage; or %s",
+			units.FormatSize(unused.Reclaimable), remedy)
 	}
 
 	if size := d.Blobs.Uploads.TotalBytes(); size > 0 {
@@ -169,19 +178,45 @@ func (d *Doctor) checkDisk() client.Finding {
 	return client.Warning(check, client.Textf("the disk is nearly full: %s", space), remedy)
 }
 
-// reclaimable estimates how many bytes garbage collection could free by removing deleted and replaced images.
-func (d *Doctor) reclaimable() (sum int64) {
-	// The forecast is finished even if the caller gives up, so that the next check finds it in the cache.
-	amounts, err := d.State.ReclaimableBySweep(context.Background(), "", nil)
-	if err != nil {
-		return 0
+// checkUntaggedOnDisk warns before a disk is nearly full, if untagged images hold a large part of it.
+func checkUntaggedOnDisk(usage disk.Usage, measure func() fsm.UnusedSpace) (_ client.Finding, found bool) {
+	used := usage.Size - usage.Free
+	if !fsm.IsFillingUp(used, usage.Size-usage.Reserve) {
+		return client.Finding{}, false
 	}
 
-	for _, amount := range amounts {
-		sum += amount.Bytes
+	untagged := measure().Untagged
+	if !fsm.IsLargeShare(untagged, used) {
+		return client.Finding{}, false
 	}
 
-	return sum
+	message := client.Textf("the disk is filling up, and untagged images hold %s of it: %s",
+		units.FormatSize(untagged), describeSpace(usage))
+	return client.Warning("disk", message, untaggedRemedy()), true
+}
+
+func untaggedRemedy() client.Text {
+	return client.Textf("remove them with `pier storage gc --now --untagged`, " +
+		"and limit how long they stay with `pier policy set PATTERN --keep-untagged 30d`")
+}
+
+// unusedSpace estimates how much of this node's disk the images without a tag take. That is costly in a large registry,
+// so call it only if the disk is filling up.
+func (d *Doctor) unusedSpace() fsm.UnusedSpace {
+	return d.unused.Get(func() fsm.UnusedSpace {
+		// The forecast is finished even if the caller gives up, so that the next check can use it.
+		amounts, _ := d.State.ReclaimableBySweep(context.Background(), "", nil) // Other checks report an unreadable state.
+		unused := fsm.SumUnused(amounts, false)
+
+		// With fewer replicas than nodes, or with a bucket, this disk has only a part of the blobs.
+		counts, _ := d.State.Counts()
+		if stored := d.Blobs.Stats().Bytes; stored < counts.Bytes {
+			share := float64(stored) / float64(counts.Bytes)
+			unused.Reclaimable = int64(share * float64(unused.Reclaimable))
+			unused.Untagged = int64(share * float64(unused.Untagged))
+		}
+		return unused
+	})
 }
 
 // checkBlobs reports images with layers that no node has, and blobs that this node is taking too long to replicate.
@@ -222,7 +257,7 @@ func (d *Doctor) missingBlobsRemedy() client.Text {
 // describeLoss names the images that need the lost layers, and reports whether there may be any. It traces only the
 // first maxLostLayers layers with why, and counts them all if there are more.
 func describeLoss(lost []digest.Digest, why func(digest.Digest) ([]fsm.Reason, error)) (client.Text, bool) {
-	var images []string
+	var affected []string
 	for _, layer := range lost[:min(len(lost), maxLostLayers)] {
 		reasons, err := why(layer)
 		if err != nil {
@@ -232,22 +267,22 @@ func describeLoss(lost []digest.Digest, why func(digest.Digest) ([]fsm.Reason, e
 		for _, reason := range reasons {
 			switch {
 			case len(reason.Tags) > 0:
-				images = append(images, string(reason.Repo)+":"+string(reason.Tags[0]))
+				affected = append(affected, string(reason.Repo)+":"+string(reason.Tags[0]))
 			case len(reason.Path) > 0:
 				manifest := reason.Path[len(reason.Path)-1]
-				images = append(images, string(reason.Repo)+"@"+manifest.String())
+				affected = append(affected, string(reason.Repo)+"@"+manifest.String())
 			}
 		}
 	}
 
-	slices.Sort(images)
-	names := strings.Join(slices.Compact(images), ", ")
+	slices.Sort(affected)
+	names := strings.Join(slices.Compact(affected), ", ")
 
 	if len(lost) > maxLostLayers {
 		return client.Textf("layers that no node has: %d; the first %d belong to %s", len(lost), maxLostLayers, names), true
 	}
 
-	return client.Textf("no node has all layers of %s", names), len(images) > 0
+	return client.Textf("no node has all layers of %s", names), len(affected) > 0
 }
 
 // checkAudit warns if the node has dropped entries from its audit log.

@@ -110,7 +110,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, or will be within a day."
-          remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk.
+          remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk. Add `--untagged` to remove replaced images too.
           runbook: docs/runbooks/full-disk.md#symptoms
 
       # This catches the outages that only clients notice, such as that of an LDAP directory. One burst isn't enough.

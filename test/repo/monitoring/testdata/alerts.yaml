@@ -83,7 +83,7 @@ tests:
           - exp_labels: {job: bad, instance: a, severity: warning}
             exp_annotations:
               summary: The disk of a is full, or will be within a day.
-              remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk.
+              remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk. Add `--untagged` to remove replaced images too.
               runbook: docs/runbooks/full-disk.md#symptoms
   - interval: 1m
     input_series:
@@ -143,7 +143,7 @@ tests:
           - exp_labels: {job: bad, instance: a, severity: warning}
             exp_annotations:
               summary: "The disk of a is full, or will be within a day."
-              remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk.
+              remedy: Find the largest repositories with `pier storage du`, delete images and run `pier storage gc --now`, or enlarge the disk. Add `--untagged` to remove replaced images too.
               runbook: docs/runbooks/full-disk.md#symptoms
   - interval: 1m
     input_series:

@@ -1,0 +1,91 @@
+package admin
+
+import (
+	"slices"
+	"strings"
+
+	"pier/api/client"
+	"pier/fsm"
+	"pier/internal/oci"
+	"pier/internal/units"
+)
+
+// untaggedInQuota says how much of a quota the images take that the keep-untagged rule keeps.
+type untaggedInQuota struct {
+	bytes   int64
+	largest oci.Repo // the repository that has the most
+}
+
+// checkQuotas warns about the quotas that are filling up, if untagged images hold a large part of them.
+func (d Doctor) checkQuotas() []client.Finding {
+	filling := d.fillingQuotas()
+	if len(filling) == 0 {
+		return nil
+	}
+
+	byPattern := d.untagged.Get(func() map[string]untaggedInQuota {
+		measured := make(map[string]untaggedInQuota)
+		for _, policy := range filling {
+			measured[policy.Pattern] = d.measureUntagged(policy.Pattern)
+		}
+		return measured
+	})
+
+	var findings []client.Finding
+	for _, policy := range filling {
+		untagged := byPattern[policy.Pattern]
+		if !fsm.IsLargeShare(untagged.bytes, policy.Used) {
+			continue
+		}
+
+		findings = append(findings, client.Warning("quota "+policy.Key(),
+			client.Textf("the quota of %s is filling up, and untagged images hold %s of it: %s of %s are used",
+				policy.Pattern, units.FormatSize(untagged.bytes), units.FormatSize(policy.Used), units.FormatSize(policy.Quota)),
+			client.Textf("remove them with `pier storage gc --now --untagged %s` (`pier storage du` shows the other "+
+				"repositories), and limit how long they stay with `pier policy set '%s' --keep-untagged 30d`",
+				string(untagged.largest), policy.Pattern)))
+	}
+	return findings
+}
+
+// fillingQuotas returns the policies whose quotas are filling up. Their usage leaves out mirrored images, which don't
+// count against pushes.
+func (d Doctor) fillingQuotas() []fsm.PolicyUse {
+	policies, _ := d.state.Policies() // If the state can't be read, other checks report it.
+
+	for i, policy := range policies {
+		mirrored, _ := d.state.MirroredUsage(policy.Key())
+		policies[i].Used -= mirrored
+	}
+
+	return slices.DeleteFunc(policies, func(policy fsm.PolicyUse) bool {
+		return !fsm.IsFillingUp(policy.Used, policy.Quota)
+	})
+}
+
+// measureUntagged reads all repositories of a policy's pattern that have changed.
+func (d Doctor) measureUntagged(policyPattern string) untaggedInQuota {
+	repos := d.state.RepositoryNamed(policyPattern)
+	if prefix, isWildcard := strings.CutSuffix(policyPattern, "**"); isWildcard {
+		repos = d.state.AllRepositories(prefix, "")
+	}
+
+	var total untaggedInQuota
+	var most int64
+
+	for repo, err := range repos {
+		if err != nil {
+			break
+		}
+
+		amounts, _ := d.state.Reclaimable(repo)
+		size := fsm.SumUnused(amounts, true).Untagged
+
+		total.bytes += size
+		if size > most {
+			most = size
+			total.largest = repo
+		}
+	}
+	return total
+}
