@@ -19,8 +19,9 @@ func policyPattern(p client.Policy) string { return p.Pattern }
 func (p *planner) policies(ctx context.Context) []Change {
 	signers := p.usableSigners()
 	transition := policyTransition{
-		before: remaining(p, nil, p.current.Policies, policyPattern),
-		after:  remaining(p, p.file.Policies, p.current.Policies, policyPattern),
+		namespace: p.Namespace,
+		before:    remaining(p, nil, p.current.Policies, policyPattern),
+		after:     remaining(p, p.file.Policies, p.current.Policies, policyPattern),
 	}
 
 	planned := section[client.Policy]{
@@ -38,21 +39,7 @@ func (p *planner) policies(ctx context.Context) []Change {
 				return err
 			}
 
-			// Format the durations as the cluster does, so that another spelling isn't a difference.
-			undo, keepUsed, err := policy.Hours()
-			if err != nil {
-				return err
-			}
-			policy.Undo = client.FormatHours(undo)
-			policy.KeepUsed = client.FormatHours(keepUsed)
-
-			maxScanAge, err := policy.ScanHours()
-			if err != nil {
-				return err
-			}
-			policy.MaxScanAge = client.FormatHours(maxScanAge)
-
-			policy.Retention, err = normalizeRetention(policy.Retention)
+			policy, err := normalizePolicy(policy)
 			if err != nil {
 				return err
 			}
@@ -74,6 +61,32 @@ func (p *planner) policies(ctx context.Context) []Change {
 		return cmp.Compare(len(strings.TrimSuffix(a.Name, "**")), len(strings.TrimSuffix(b.Name, "**")))
 	})
 	return all
+}
+
+// normalizePolicy formats the durations and the retention rules as the cluster does, so that another spelling isn't a
+// difference.
+func normalizePolicy(policy client.Policy) (client.Policy, error) {
+	undo, keepUsed, err := policy.Hours()
+	if err != nil {
+		return client.Policy{}, err
+	}
+	policy.Undo = client.FormatHours(undo)
+	policy.KeepUsed = client.FormatHours(keepUsed)
+
+	keepUntagged, err := policy.UntaggedHours()
+	if err != nil {
+		return client.Policy{}, err
+	}
+	policy.KeepUntagged = client.FormatHours(keepUntagged)
+
+	maxScanAge, err := policy.ScanHours()
+	if err != nil {
+		return client.Policy{}, err
+	}
+	policy.MaxScanAge = client.FormatHours(maxScanAge)
+
+	policy.Retention, err = normalizeRetention(policy.Retention)
+	return policy, err
 }
 
 // changePolicy plans the steps that lead to a policy's new rules. A policy without rules is removed.
@@ -151,6 +164,9 @@ func policyRequest(from, to client.Policy) client.Policy {
 	if to.Namespace != "" && from.Undo == to.Undo {
 		request.Undo = ""
 	}
+	if to.Namespace != "" && from.KeepUntagged == to.KeepUntagged {
+		request.KeepUntagged = ""
+	}
 	if to.Namespace != "" && from.Quota == to.Quota {
 		request.Quota = 0
 	}
@@ -218,8 +234,8 @@ func checkLists(policy client.Policy) error {
 	}.Check()
 }
 
-// forecast sends a policy to the cluster as a dry run, which validates it. If retention would delete tags, forecast
-// adds their number to the details of the change.
+// forecast sends a policy to the cluster as a dry run, which validates it. If the policy would delete tags or
+// untagged images, forecast adds their number to the details of the change.
 func (p *planner) forecast(ctx context.Context, c *Change, policy client.Policy) error {
 	// Leave out the signature rules, because they may name signers that the cluster doesn't have yet.
 	policy.Signers = nil
@@ -236,5 +252,24 @@ func (p *planner) forecast(ctx context.Context, c *Change, policy client.Policy)
 		c.noteEffect(effect, "deletes %d of %d tags", effect.Deletes, effect.Tags)
 	}
 
+	if loss := effect.Untagged; loss.Total() > 0 {
+		c.noteLoss("%s", describeUntaggedLoss(loss))
+	}
+
 	return nil
+}
+
+// describeUntaggedLoss counts the untagged images that a change removes earlier, and names one of them.
+func describeUntaggedLoss(loss client.UntaggedLoss) string {
+	text := fmt.Sprintf("removes untagged images (%d soon and %d later)", loss.Overdue, loss.Later)
+	if len(loss.Examples) == 0 {
+		return text
+	}
+
+	example := loss.Examples[0]
+	text += " such as " + example.Repository + "@" + example.Digest
+	if example.FormerTag != "" {
+		text += " (formerly " + example.FormerTag + ")"
+	}
+	return text
 }

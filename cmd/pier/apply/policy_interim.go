@@ -24,6 +24,8 @@ func hasGate(p client.Policy) bool       { return len(p.ScannedTags) > 0 }
 func hasScanAge(p client.Policy) bool    { return p.MaxScanAge != "" }
 func hasUndo(p client.Policy) bool       { return p.Undo != "" }
 
+func hasKeepUntagged(p client.Policy) bool { return p.KeepUntagged != "" }
+
 func hasRetention(p client.Policy) bool { return hasRuleForAllTags(p) || len(p.Retention) > 0 }
 
 func hasRuleForAllTags(p client.Policy) bool {
@@ -49,7 +51,10 @@ func (all policySet) inherited(pattern string, has ruleTest) client.Policy {
 }
 
 // policyTransition holds all policies, as they are before and after a file is applied.
-type policyTransition struct{ before, after policySet }
+type policyTransition struct {
+	before, after policySet
+	namespace     pattern.Namespace // empty for the administrators' policies
+}
 
 // sources returns the policies from which a pattern gets a rule before and after the transition. Both are empty if the
 // pattern inherits the rule throughout, because the interim version of the broader policy then takes care of the rule.
@@ -89,8 +94,44 @@ func (t policyTransition) interim(pattern string) (client.Policy, error) {
 		return client.Policy{}, err
 	}
 
-	interim.Undo, _, err = longerPeriods(t.sources(pattern, hasUndo))
+	// A namespace without an undo period has that of the administrators, which is never longer than its own.
+	defaultUndo := uint32(fsm.DefaultUndo)
+	if t.namespace != "" {
+		defaultUndo = 0
+	}
+
+	interim.Undo, err = t.interimPeriod(pattern, hasUndo, undoHours, defaultUndo)
+	if err != nil {
+		return client.Policy{}, err
+	}
+
+	interim.KeepUntagged, err = t.interimPeriod(pattern, hasKeepUntagged, client.Policy.UntaggedHours, fsm.KeepForever)
 	return interim, err
+}
+
+func undoHours(p client.Policy) (uint32, error) {
+	undo, _, err := p.Hours()
+	return undo, err
+}
+
+// interimPeriod returns the longer one of a pattern's old and new period. A period that no policy sets counts as
+// byDefault hours.
+func (t policyTransition) interimPeriod(
+	pattern string, has ruleTest, hoursOf func(client.Policy) (uint32, error), byDefault uint32,
+) (string, error) {
+	before, after := t.sources(pattern, has)
+	oldHours, oldErr := hoursOf(before)
+	newHours, newErr := hoursOf(after)
+	if err := errors.Join(oldErr, newErr); err != nil {
+		return "", err
+	}
+
+	// The default takes a rule of its own only if a rule has to be replaced, or if a broader one is about to begin.
+	keepsDefault := oldHours == 0 && newHours < byDefault && !has(t.after.inherited(pattern, has))
+	if keepsDefault || (oldHours == 0 && newHours == 0) {
+		return "", nil
+	}
+	return client.FormatHours(max(cmp.Or(oldHours, byDefault), cmp.Or(newHours, byDefault))), nil
 }
 
 // setInterimGate gives a policy the gate that refuses whatever its old or its new gate refuses.
@@ -148,7 +189,7 @@ func (t policyTransition) interimRetention(pattern string) (client.Policy, error
 		return client.Policy{KeepTags: []string{"*"}, Retention: after.Retention}, nil
 	}
 
-	_, keepUsed, err := longerPeriods(before, after)
+	keepUsed, err := longerKeepUsed(before, after)
 	return client.Policy{
 		KeepLast:     max(before.KeepLast, after.KeepLast),
 		KeepVersions: max(before.KeepVersions, after.KeepVersions),
@@ -158,12 +199,12 @@ func (t policyTransition) interimRetention(pattern string) (client.Policy, error
 	}, err
 }
 
-// longerPeriods returns the longer undo period and the longer keep_used period of two policies.
-func longerPeriods(a, b client.Policy) (undo, keepUsed string, err error) {
-	undoA, keepUsedA, errA := a.Hours()
-	undoB, keepUsedB, errB := b.Hours()
+// longerKeepUsed returns the longer keep_used period of two policies.
+func longerKeepUsed(a, b client.Policy) (string, error) {
+	_, keepUsedA, errA := a.Hours()
+	_, keepUsedB, errB := b.Hours()
 
-	return client.FormatHours(max(undoA, undoB)), client.FormatHours(max(keepUsedA, keepUsedB)), errors.Join(errA, errB)
+	return client.FormatHours(max(keepUsedA, keepUsedB)), errors.Join(errA, errB)
 }
 
 // unionOfTags returns a list of tag patterns that matches at least the tags that a or b matches. It keeps only the

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"maps"
 	"strings"
 	"testing"
 
@@ -17,7 +18,7 @@ func TestInterimPolicyKeepsWhatEitherListProtects(t *testing.T) {
 
 	for i := range len(lists) * len(lists) {
 		before, after := strings.Fields(lists[i/len(lists)]), strings.Fields(lists[i%len(lists)])
-		interim, err := policyTransition{policies(before), policies(after)}.interim("a")
+		interim, err := policyTransition{before: policies(before), after: policies(after)}.interim("a")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,5 +30,54 @@ func TestInterimPolicyKeepsWhatEitherListProtects(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// periodSets returns every way in which the policies ** and a can have or lack a short and a long period.
+func periodSets() []policySet {
+	var policies []client.Policy
+	for _, undo := range []string{"", "1d", "20d"} {
+		for _, keepUntagged := range []string{"", "1h", "30d"} {
+			policies = append(policies, client.Policy{Undo: undo, KeepUntagged: keepUntagged})
+		}
+	}
+
+	var sets []policySet
+	for _, broad := range policies {
+		for _, narrow := range policies {
+			broad.Pattern, narrow.Pattern = "**", "a"
+			sets = append(sets, policySet{"**": broad, "a": narrow})
+		}
+	}
+	return sets
+}
+
+func TestInterimPoliciesNeverShortenTheTimeOfUntaggedImages(t *testing.T) {
+	sets := periodSets()
+
+	for i := range len(sets) * len(sets) {
+		transition := policyTransition{before: sets[i/len(sets)], after: sets[i%len(sets)]}
+		hours := func(set policySet) uint32 { return transition.untaggedHours(set, "a", nil) }
+		least := min(hours(transition.before), hours(transition.after))
+
+		current := maps.Clone(transition.before)
+		set := func(name string, policy client.Policy) {
+			current[name] = policy
+			if hours(current) < least {
+				t.Fatalf("from %+v to %+v, the step %+v keeps untagged images for %d hours, want at least %d",
+					transition.before, transition.after, current, hours(current), least)
+			}
+		}
+
+		// In each stage, the broadest policy changes first.
+		for _, name := range []string{"**", "a"} {
+			interim, err := transition.interim(name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			set(name, interim)
+		}
+		set("**", transition.after["**"])
+		set("a", transition.after["a"])
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // forecastOverlap notes a loss that takes the changes of several policies, because the cluster previews each change on
@@ -29,15 +30,43 @@ func (t policyTransition) hasJointLoss(pattern string, unmanaged []client.Policy
 	otherChanges[pattern] = t.before[pattern]
 
 	final := t.after.decisiveRules(pattern, unmanaged)
-	deletes, blocks := true, true
+	finalHours := t.untaggedHours(t.after, pattern, unmanaged)
+	deletes, blocks, shortens := true, true, true
 
 	for _, previewed := range []policySet{t.before, ownChange, otherChanges} {
 		rest := client.CompareRules(previewed.decisiveRules(pattern, unmanaged), final)
 		deletes = deletes && rest.MayDelete()
 		blocks = blocks && rest.MayBlock()
+		shortens = shortens && finalHours < t.untaggedHours(previewed, pattern, unmanaged)
 	}
 
-	return deletes || blocks
+	return deletes || blocks || shortens
+}
+
+// untaggedHours returns how long the repositories of a pattern keep untagged images under the managed and the unmanaged
+// policies together.
+func (t policyTransition) untaggedHours(managed policySet, name string, unmanaged []client.Policy) uint32 {
+	var matching []fsm.PolicyUse
+	add := func(policy client.Policy, namespace pattern.Namespace) {
+		// An invalid duration is reported with its own policy.
+		undo, _ := undoHours(policy)
+		keepUntagged, _ := policy.UntaggedHours()
+
+		periods := fsm.Policy{Pattern: policy.Pattern, Namespace: namespace, Undo: undo, KeepUntagged: keepUntagged}
+		matching = append(matching, fsm.PolicyUse{Policy: periods})
+	}
+
+	for _, candidate := range fsm.PatternsOf(oci.Repo(name)) {
+		add(managed[candidate], t.namespace)
+		for _, policy := range unmanaged {
+			if policy.Pattern == candidate {
+				add(policy, pattern.Namespace(policy.Namespace))
+			}
+		}
+	}
+
+	inAnyLayer := func(pattern.Namespace) bool { return true }
+	return fsm.Safeguards(matching, inAnyLayer).UntaggedHours()
 }
 
 // decisiveRules returns the rules that decide which images of a pattern are deleted or blocked. Of the unmanaged
