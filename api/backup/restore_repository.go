@@ -246,7 +246,8 @@ func (s pointSource) Repositories(context.Context) ([]string, error) {
 	return names, nil
 }
 
-// Images returns the tags of a repository, oldest first.
+// Images returns the tags of a repository, oldest first. It adds the replaced images that a tagged index lists, because
+// their origins must be known when the index is restored.
 func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Image, err error) {
 	for t, err := range s.state.AllTagsByTime(oci.Repo(repo)) {
 		if err != nil {
@@ -256,29 +257,72 @@ func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Imag
 	}
 
 	slices.Reverse(all)
-	return all, nil
-}
 
-// Untagged returns all manifests of a repository. Those that were due to expire will expire after the restore too.
-func (s pointSource) Untagged(_ context.Context, repo string) (all []transfer.Image, err error) {
-	for d, err := range s.state.AllManifests(oci.Repo(repo)) {
-		if err != nil {
-			return nil, err
+	origins, err := s.state.Origins(oci.Repo(repo))
+	if err != nil {
+		return nil, err
+	}
+
+	for _, origin := range origins {
+		if origin.Cause != fsm.Replaced || !s.state.IsTagged(oci.Repo(repo), origin.Digest) {
+			continue
 		}
 
-		kept, err := s.state.IsKept(oci.Repo(repo), d)
+		image, err := s.untaggedImage(oci.Repo(repo), origin)
 		if err != nil {
 			return nil, err
-		}
-
-		image := transfer.Image{Digest: d, Expires: !kept}
-		if s.isUncached(oci.Repo(repo), d) {
-			image.Err = transfer.ErrNotCached
 		}
 		all = append(all, image)
 	}
 
 	return all, nil
+}
+
+// Untagged returns all manifests of a repository, in the order in which they became untagged. Only those that were
+// pinned or cached are pinned again. The others are left to the rules of the destination, which goes by their origins.
+func (s pointSource) Untagged(_ context.Context, repo string) (all []transfer.Image, err error) {
+	origins, err := s.state.Origins(oci.Repo(repo))
+	if err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(origins, func(a, b fsm.Untagged) int { return a.Since.Compare(b.Since) })
+
+	hasOrigin := make(map[digest.Digest]bool, len(origins))
+	for _, origin := range origins {
+		hasOrigin[origin.Digest] = true
+	}
+
+	for d, err := range s.state.AllManifests(oci.Repo(repo)) {
+		if err != nil {
+			return nil, err
+		}
+		if !hasOrigin[d] {
+			origins = append(origins, fsm.Untagged{Digest: d})
+		}
+	}
+
+	for _, origin := range origins {
+		image, err := s.untaggedImage(oci.Repo(repo), origin)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, image)
+	}
+
+	return all, nil
+}
+
+func (s pointSource) untaggedImage(repo oci.Repo, origin fsm.Untagged) (transfer.Image, error) {
+	kept, err := s.state.IsKept(repo, origin.Digest)
+	if err != nil {
+		return transfer.Image{}, err
+	}
+
+	image := transfer.Image{Digest: origin.Digest, Expires: !kept, Origin: origin.Origin()}
+	if s.isUncached(repo, origin.Digest) {
+		image.Err = transfer.ErrNotCached
+	}
+	return image, nil
 }
 
 // isUncached reports whether a mirrored repository had an intact manifest without its layers. That is normal for a

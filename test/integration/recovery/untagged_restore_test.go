@@ -1,0 +1,223 @@
+package recovery
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/api/backup"
+	"pier/api/client"
+	"pier/cmd/pier/config"
+	"pier/cmd/pier/repair"
+	"pier/fsm"
+	"pier/images/transfer"
+	"pier/internal/oci"
+	"pier/test/kit/bubble"
+	"pier/test/kit/harness"
+	"pier/test/kit/image"
+)
+
+// untaggedContent is what the repository app holds after pushUntagged.
+type untaggedContent struct {
+	// kept holds the images that the keep-untagged rule keeps, and their attachments.
+	kept []harness.Image
+	// expiring names the manifests that only await the end of their undo period.
+	expiring map[string]digest.Digest
+	// formerTags holds the last tags of the replaced images.
+	formerTags map[digest.Digest]oci.Tag
+}
+
+func startAtLevel(t *testing.T, level int) *harness.Cluster {
+	return harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) { x.Level = level })
+}
+
+// pushUntagged fills the repository app with untagged manifests of every kind.
+func pushUntagged(c *harness.Cluster) untaggedContent {
+	push := func(img harness.Image) harness.Image {
+		c.Must(c.Nodes[0].Push(img))
+		return img
+	}
+	remove := func(reference string) {
+		_, _, err := c.Nodes[0].Want(http.StatusAccepted, "DELETE", "/v2/app/manifests/"+reference, nil)
+		c.Must(err)
+	}
+
+	replaced := push(harness.NewMultiPlatformImage("app", "latest", 100, 100))
+	signatureTag := strings.Replace(replaced.Digest.String(), ":", "-", 1) + ".sig"
+	oldSignature := push(harness.NewImage("app", signatureTag, 100))
+	signature := push(harness.NewImage("app", signatureTag, 100))
+	push(harness.NewImage("app", "latest", 100))
+
+	byDigest := harness.NewImage("app", "", 100)
+	byDigest.Tag = byDigest.Digest.String()
+	push(byDigest)
+	report := push(harness.NewReport(byDigest))
+
+	// This image has lost a tag of its own, and is also the platform of a tagged index.
+	listed := push(harness.NewImage("app", "amd64", 100))
+	platform := image.NewBlob(oci.TypeOCIManifest, listed.Manifest)
+	putManifest(c, "app", "all", image.Index{Manifests: image.Descriptors(platform)}.Build())
+	push(harness.NewImage("app", "amd64", 100))
+
+	content := untaggedContent{
+		kept:       []harness.Image{replaced, report, signature, byDigest, listed},
+		expiring:   map[string]digest.Digest{"the replaced signature": oldSignature.Digest},
+		formerTags: map[digest.Digest]oci.Tag{replaced.Digest: "latest", listed.Digest: "amd64"},
+	}
+
+	deletedByTag := push(harness.NewMultiPlatformImage("app", "by-tag", 100))
+	remove("by-tag")
+	content.expiring["the image of the deleted tag"] = deletedByTag.Digest
+
+	deletedByDigest := push(harness.NewMultiPlatformImage("app", "by-digest", 100))
+	remove(deletedByDigest.Digest.String())
+
+	for _, img := range []harness.Image{deletedByTag, deletedByDigest} {
+		for d := range img.Platforms {
+			content.expiring["the platform of "+img.Tag] = d
+		}
+	}
+	return content
+}
+
+// collectNow skips the undo period of everything that only that period keeps.
+func collectNow(c *harness.Cluster) {
+	c.Must(client.Collect.Run(c.T.Context(), c.Nodes[0].Control(), client.CollectRequest{}))
+}
+
+// check verifies that a restored repository keeps the right images, and only because of its keep-untagged rule.
+func (content untaggedContent) check(c *harness.Cluster, repo string) {
+	c.T.Helper()
+	x := c.Nodes[0]
+
+	collectNow(c)
+	for _, img := range content.kept {
+		img.Repo = repo
+		c.Must(x.PullDigests(img))
+	}
+
+	for name, d := range content.expiring {
+		if _, err := x.State().StatManifest(oci.Repo(repo), d); err == nil {
+			c.T.Errorf("%s has survived a garbage collection, want it removed", name)
+		}
+	}
+
+	for d, want := range content.formerTags {
+		if got, err := x.State().StatUntagged(oci.Repo(repo), d); got.FormerTag != want || !got.IsCovered {
+			c.T.Errorf("the replaced image = %+v, %v, want it covered by the rule with the former tag %s", got, err, want)
+		}
+	}
+
+	c.Must(client.SetPolicy.Run(c.T.Context(), x.Control(), client.Policy{Pattern: repo, KeepUntagged: "1h"}))
+	collectNow(c)
+	if _, err := x.State().StatManifest(oci.Repo(repo), content.kept[0].Digest); err == nil {
+		c.T.Error("the replaced image has survived a rule of 1h, want it removed")
+	}
+}
+
+func TestRestoredRepositoryKeepsOnlyWhatTheRuleKept(t *testing.T) {
+	for _, level := range []int{fsm.UntaggedLevel - 1, fsm.UntaggedLevel} {
+		t.Run(fmt.Sprint("backup of level ", level), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				source := startAtLevel(t, level)
+				content := pushUntagged(source)
+				saved, point := backUpToDir(source, t.TempDir())
+
+				c := harness.Start(t, 1)
+				restored, err := saved.RestoreRepositories(t.Context(), point, "app", "new", c.Nodes[0].Control(), noProgress)
+				if err != nil || restored.Tags != 4 || len(restored.Notes) > 0 {
+					t.Fatalf("RestoreRepositories = %+v, %v, want 4 tags and no notes", restored, err)
+				}
+				content.check(c, "new")
+			})
+		})
+	}
+}
+
+func TestRestoreBeforeTheFinalizationSaysThatImagesExpire(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startAtLevel(t, fsm.UntaggedLevel-1)
+		content := pushUntagged(c)
+		saved, point := backUpToDir(c, t.TempDir())
+
+		restored, err := saved.RestoreRepositories(t.Context(), point, "app", "new", c.Nodes[0].Control(), noProgress)
+		if err != nil || !strings.Contains(fmt.Sprint(restored.Notes), "finalized upgrade") {
+			t.Fatalf("RestoreRepositories = %+v, %v, want a note about the upgrade", restored, err)
+		}
+
+		replaced := content.kept[0]
+		replaced.Repo = "new"
+		c.Must(c.Nodes[0].PullDigests(replaced))
+	})
+}
+
+func TestRestoredClusterKeepsUntaggedImages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		content := pushUntagged(c)
+		collectNow(c) // The kept images now have no leases.
+		saved, point := backUpToDir(c, t.TempDir())
+
+		c = harness.Start(t, 1)
+		x := c.Nodes[0]
+		x.Kill()
+		x.Wipe()
+		c.Must(repair.Restore(x.Dir, "", func(state string, blobs backup.Paths) error {
+			_, err := saved.Restore(t.Context(), point, state, blobs, noProgress)
+			return err
+		}))
+		x.Start()
+		c.WaitReady()
+
+		content.check(c, "app")
+	})
+}
+
+func TestSnapshotOfTheBucketKeepsUntaggedImages(t *testing.T) {
+	withColdImage(t, 1, func(_ *testing.T, s *site, _ harness.Image) {
+		content := pushUntagged(s.Cluster)
+		collectNow(s.Cluster)
+		s.moveBlobsToBucket()
+		s.takeSnapshot()
+		s.kill()
+
+		content.check(s.restore().Cluster, "app")
+	})
+}
+
+func TestImportFromPierPinsOnlyWhatTheSourceKeepsForever(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+		content := pushUntagged(c)
+		replaced := content.kept[0]
+
+		source, err := transfer.Open(t.Context(), x.URL(), transfer.OpenOptions{Dial: c.DialContext})
+		c.Must(err)
+		defer func() { c.Must(source.Close()) }()
+
+		importAs := func(name string, wantPinned bool) {
+			options := transfer.Options{Selection: transfer.Selection{Patterns: []string{"app"}, As: name}}
+			if result, err := transfer.Copy(t.Context(), source, x.Control(), options); err != nil || result.Failed > 0 {
+				t.Fatalf("the import as %s = %+v, %v, want no failures", name, result, err)
+			}
+
+			for d, tag := range content.formerTags {
+				if isPinned, err := x.State().IsKept(oci.Repo(name), d); isPinned != wantPinned {
+					t.Errorf("the former %s:%s is pinned = %v, %v, want %v", name, tag, isPinned, err, wantPinned)
+				}
+			}
+		}
+
+		importAs("forever", true)
+		c.Must(client.SetPolicy.Run(t.Context(), x.Control(), client.Policy{Pattern: "app", KeepUntagged: "30d"}))
+		importAs("limited", false)
+
+		// An image that arrives as a platform stays only as long as its index.
+		content.formerTags = map[digest.Digest]oci.Tag{replaced.Digest: "latest"}
+		content.check(c, "limited")
+	})
+}
