@@ -120,6 +120,14 @@ type retentionPolicy struct {
 	Algorithm string
 	Rules     []rule
 	Trigger   struct{ Settings struct{ Cron string } }
+
+	// isOfCache is set for a proxy cache, whose repositories are mirrored in Pier.
+	isOfCache bool
+}
+
+// isScheduled reports whether Harbor runs the rules by itself, and combines them in the only way that Pier knows.
+func (p retentionPolicy) isScheduled() bool {
+	return p.Trigger.Settings.Cron != "" && p.Algorithm == "or"
 }
 
 // rule is a rule for retention or for immutability.
@@ -136,5 +144,7 @@ func readRetention(ctx context.Context, c *remote.Client, p project) (policy ret
 	if id := p.Metadata["retention_id"]; id != "" {
 		_, err = get(ctx, c, "/retentions/"+id, &policy)
 	}
+
+	policy.isOfCache = p.RegistryID != 0
 	return policy, err
 }

@@ -49,6 +49,7 @@ func addPolicies(file *apply.File, repositories []repository, immutability []rul
 
 		policy := client.Policy{Immutable: immutableTags(file, scope, immutability)}
 		policy.Retention = retentionRules(file, scope, retention)
+		policy.KeepUntagged = keepUntagged(file, scope, retention)
 		if err := checkCost(override(full, policy, inherited)); err != nil && policy.Retention != nil {
 			omit(file, "the retention of %q, because %v", full, err)
 			policy.Retention = nil
@@ -90,6 +91,9 @@ func override(scope string, policy, inherited client.Policy) client.Policy {
 	}
 	if policy.Retention == nil && inherited.Retention != nil {
 		policy.KeepTags = []string{"*"}
+	}
+	if policy.KeepUntagged == "" && inherited.KeepUntagged != "" {
+		policy.KeepUntagged = client.Forever
 	}
 	return policy
 }
@@ -172,7 +176,7 @@ func retentionRules(file *apply.File, scope string, policy retentionPolicy) []cl
 		switch {
 		case !applies, hasNumber && number == 0, tags.isInverted && slices.Contains(tags.patterns, "*"):
 			continue // The rule keeps no tags here.
-		case policy.Trigger.Settings.Cron == "" || policy.Algorithm != "or":
+		case !policy.isScheduled():
 			omit(file, "the retention rules, because Harbor doesn't run them on a schedule, and Pier would")
 			return nil
 		case !isCertain:
@@ -196,7 +200,7 @@ func retentionRules(file *apply.File, scope string, policy retentionPolicy) []cl
 			rules[i].KeepTags = []string{"*"}
 		case r.Template == "latestPushedK" && number >= 1:
 			rules[i].KeepLast = max(rules[i].KeepLast, int(number))
-		case slices.Contains([]string{"nDaysSinceLastPush", "nDaysSinceLastPull"}, r.Template) && number >= 1:
+		case r.countsDays() && number >= 1:
 			// Pier counts both pushes and pulls as use, and so keeps more.
 			days[i] = max(days[i], int(number))
 			rules[i].KeepUsed = fmt.Sprint(days[i], "d")
@@ -206,4 +210,48 @@ func retentionRules(file *apply.File, scope string, policy retentionPolicy) []cl
 		}
 	}
 	return rules
+}
+
+// keepUntagged returns the keep-untagged rule for a scope, or "" if untagged images should stay. Once any rule selects
+// a repository, Harbor deletes all its artifacts that no rule retains, including the untagged ones.
+func keepUntagged(file *apply.File, scope string, policy retentionPolicy) string {
+	if !policy.isScheduled() || policy.isOfCache {
+		return ""
+	}
+
+	deletes := false
+	days := 0
+
+	for _, r := range policy.Rules {
+		applies, isCertain := r.repositories().covers(scope)
+		deletes = deletes || (applies && isCertain)
+		number, hasNumber := r.Params[r.Template].(float64)
+
+		switch {
+		case !applies, hasNumber && number == 0, !r.maySelectUntagged():
+			continue // The rule keeps no untagged artifacts here.
+		case r.Template == "always":
+			return ""
+		case r.countsDays() && number >= 1:
+			// Pier counts from the replacement or the last pull, and so keeps more.
+			days = max(days, int(number))
+		default:
+			omit(file, "the removal of untagged images by %q, because Pier limits their age, and not their number; "+
+				"they stay unless you add keep_untagged", r)
+			return ""
+		}
+	}
+
+	switch {
+	case !deletes:
+		return ""
+	case days == 0:
+		return client.FormatHours(fsm.MinKeepUntagged)
+	}
+	return fmt.Sprint(days, "d")
+}
+
+// countsDays reports whether a retention rule keeps artifacts for a number of days.
+func (r rule) countsDays() bool {
+	return r.Template == "nDaysSinceLastPush" || r.Template == "nDaysSinceLastPull"
 }

@@ -30,13 +30,16 @@ func randomRules(random *rand.Rand, count int) []rule {
 		rules[i] = rule{Template: template, Params: map[string]any{template: pick(random, 1.0, 2.0)}}
 
 		rules[i].Tags = []selector{{
-			"doublestar", pick(random, "matches", "matches", "excludes"),
-			pick(random, "**", "v*", "pr-**", "{v*,latest}", "latest", "*1", "{pr-{1,2},v?}",
+			Kind:       "doublestar",
+			Decoration: pick(random, "matches", "matches", "excludes"),
+			Pattern: pick(random, "**", "v*", "pr-**", "{v*,latest}", "latest", "*1", "{pr-{1,2},v?}",
 				"{*-snapshot,*-nightly,*-alpha,*-beta,*-preview}"),
 		}}
 		rules[i].Scope.Repository = []selector{{
-			"doublestar", pick(random, "repoMatches", "repoMatches", "repoExcludes"),
-			pick(random, "**", "**", "**", "*", "app", "app**", "{app,job/**}", "job/**", "job/*", "**/new", "ap?"),
+			Kind:       "doublestar",
+			Decoration: pick(random, "repoMatches", "repoMatches", "repoExcludes"),
+			Pattern: pick(random, "**", "**", "**", "*", "app", "app**", "{app,job/**}", "job/**",
+				"job/*", "**/new", "ap?"),
 		}}
 	}
 	return rules
@@ -165,4 +168,59 @@ func FuzzTagSelector(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestUntaggedImagesGoOnlyWhereHarborDeletesThem(t *testing.T) {
+	const with, without = `{"untagged":true}`, `{"untagged":false}`
+	retain := func(template string, number float64, decoration, extras, repositories string) rule {
+		r := rule{Template: template, Params: map[string]any{template: number}}
+		r.Tags = []selector{{Kind: "doublestar", Decoration: decoration, Pattern: "v*", Extras: extras}}
+		r.Scope.Repository = []selector{{Kind: "doublestar", Decoration: "repoMatches", Pattern: repositories}}
+		return r
+	}
+	onlyTagged := retain("latestPushedK", 5, "matches", without, "**")
+
+	for name, test := range map[string]struct {
+		rules []rule
+		want  []string
+	}{
+		"no rule retains them":       {[]rule{onlyTagged}, []string{"p/** 1h"}},
+		"the default retains them":   {[]rule{retain("always", 1, "matches", "", "**")}, nil},
+		"excludes inverts the field": {[]rule{retain("always", 1, "excludes", with, "**")}, []string{"p/** 1h"}},
+		"excludes retains them":      {[]rule{retain("always", 1, "excludes", without, "**")}, nil},
+		"a number has no equivalent": {[]rule{retain("latestPushedK", 5, "matches", with, "**")}, nil},
+		"the longest period wins": {
+			[]rule{
+				retain("nDaysSinceLastPull", 60, "matches", with, "**"), retain("nDaysSinceLastPush", 7, "matches", with, "**"),
+			},
+			[]string{"p/** 60d"},
+		},
+		"a repository is exempt": {
+			[]rule{onlyTagged, retain("always", 1, "matches", with, "app")}, []string{"p/** 1h", "p/app forever"},
+		},
+		"other repositories have no rule": {
+			[]rule{retain("latestPushedK", 5, "matches", without, "ap*")}, []string{"p/app 1h"},
+		},
+	} {
+		for _, cron := range []string{"0 0 0 * * *", ""} {
+			policy := retentionPolicy{Algorithm: "or", Rules: test.rules}
+			policy.Trigger.Settings.Cron = cron
+
+			file := &apply.File{Namespace: "p"}
+			addPolicies(file, []repository{{Name: "p/app"}}, nil, policy)
+
+			var got, want []string
+			for _, translated := range file.Policies {
+				if translated.KeepUntagged != "" {
+					got = append(got, translated.Pattern+" "+translated.KeepUntagged)
+				}
+			}
+			if cron != "" {
+				want = test.want
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("%s, with the schedule %q: keep_untagged = %q, want %q", name, cron, got, want)
+			}
+		}
+	}
 }

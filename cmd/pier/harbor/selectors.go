@@ -2,6 +2,7 @@ package harbor
 
 import (
 	"cmp"
+	"encoding/json"
 	"regexp"
 	"slices"
 	"strings"
@@ -18,6 +19,8 @@ type selector struct {
 	// Decoration is matches or excludes for tags, and repoMatches or repoExcludes for repositories.
 	Decoration string
 	Pattern    string
+	// Extras is a JSON object, such as {"untagged":true}, or is empty.
+	Extras string
 }
 
 // selection is a selector in Pier's terms. It has no patterns if Pier can't express the selector.
@@ -69,6 +72,20 @@ func (r rule) tags() selection {
 		text = stars.ReplaceAllString(text, "*")
 		return text, pattern.CheckTag(text)
 	})
+}
+
+// maySelectUntagged reports whether a retention rule may apply to untagged artifacts. It follows doublestar.New in
+// Harbor's src/lib/selector, where the decoration "excludes" inverts the setting, but not its default.
+func (r rule) maySelectUntagged() bool {
+	if len(r.Tags) != 1 || r.Tags[0].Kind != "doublestar" {
+		return true
+	}
+
+	var extras struct{ Untagged bool }
+	if err := json.Unmarshal([]byte(r.Tags[0].Extras), &extras); err != nil {
+		return true
+	}
+	return extras.Untagged != (r.Tags[0].Decoration == "excludes")
 }
 
 // repositories returns patterns without the project's name.

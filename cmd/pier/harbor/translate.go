@@ -135,7 +135,8 @@ func (t *translation) run(ctx context.Context) error {
 		return err
 	}
 
-	omit(&t.global, "keeping untagged images that arise later, because they expire in Pier; see `pier image in-use`")
+	omit(&t.global, "the deletion of untagged artifacts by Harbor's garbage collection; if you use it, "+
+		"add a policy for ** with keep_untagged: 1h")
 	t.listLoginSettings()
 	t.addUsers(users)
 	for _, p := range t.projects {
