@@ -231,6 +231,14 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
 		secret := f.PushBlob(f.Nodes[0], "secret/app", apitest.RandomBytes(100))
+		for _, repo := range []string{"team/app", "zoo"} {
+			f.PushImage(f.Nodes[0], repo, "1", "")
+		}
+		for i := range 5 {
+			f.PushImage(f.Nodes[0], fmt.Sprint("team/m", i), "1", "")
+			f.PushImage(f.Nodes[0], fmt.Sprint("secret/m", i), "1", "")
+		}
+
 		f.User("root")
 		f.User("alice", "push:team/**")
 		f.User("bob", "push:team/**", "pull:*")
@@ -252,13 +260,7 @@ func TestOthersRepositoriesStayHidden(t *testing.T) {
 
 		f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/?mount="+secret.String(), nil, "Authorization: "+root), 201, "")
 
-		for i := range 5 {
-			f.Propose(fsm.MountBlob{Repo: oci.Repo(fmt.Sprintf("team/m%d", i)), Digest: secret})
-			f.Propose(fsm.MountBlob{Repo: oci.Repo(fmt.Sprintf("secret/m%d", i)), Digest: secret})
-		}
-
 		// A full page of the catalog has no Link header if the caller may not see any of the remaining repositories.
-		f.Propose(fsm.MountBlob{Repo: "zoo", Digest: secret})
 		f.WantHeader(f.Want(f.Do("GET", "/v2/_catalog?n=6", nil, "Authorization: "+alice), 200, ""), "Link: ")
 		f.WantHeader(f.Want(f.Do("GET", "/v2/_catalog?n=5", nil, "Authorization: "+alice), 200, ""),
 			"Link: "+`</v2/_catalog?last=team%2Fm3&n=5>; rel="next"`)

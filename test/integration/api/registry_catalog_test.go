@@ -27,9 +27,9 @@ func TestHiddenRepositoriesCostNothing(t *testing.T) {
 		f.User("pat", "pull:public/**", "pull:x*/a", "pull:team/app")
 
 		n := f.Nodes[0]
-		d := digest.FromString("x")
+		body := []byte(`{"schemaVersion":2,"mediaType":"` + oci.TypeOCIIndex + `","manifests":[]}`)
 		add := func(repo string) {
-			f.Must(n.Log.Propose(f.Context(), fsm.LinkBlob{Repo: oci.Repo(repo), Digest: d, Size: 1, Origin: n.ID}))
+			f.Propose(fsm.PutManifest{Repo: oci.Repo(repo), Digest: digest.FromBytes(body), Body: body, Tags: []oci.Tag{"1"}})
 		}
 
 		for _, repo := range []string{
@@ -68,13 +68,12 @@ func TestHiddenRepositoriesCostNothing(t *testing.T) {
 func TestCatalogPagesListEachGrantedRepositoryOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
+		for _, repo := range []string{"a/x", "a/x2", "b/y", "c/z"} {
+			f.PushImage(f.Nodes[0], repo, "1", "")
+		}
+
 		f.User("root")
 		f.User("pat", "pull:a/x", "pull:b/y", "pull:c/*")
-
-		n := f.Nodes[0]
-		for _, repo := range []oci.Repo{"a/x", "a/x2", "b/y", "c/z"} {
-			f.Must(n.Log.Propose(t.Context(), fsm.LinkBlob{Repo: repo, Digest: digest.FromString("x"), Size: 1, Origin: n.ID}))
-		}
 
 		var all []string
 		for path := "/v2/_catalog?n=1"; path != "" && len(all) < 10; {

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/api/apierr"
 	"pier/fsm"
 	"pier/internal/oci"
@@ -147,7 +145,7 @@ func TestCatalogIsPaginated(t *testing.T) {
 		for i := range 7 {
 			repo := fmt.Sprintf("team/app%d", i)
 			want = append(want, repo)
-			f.PushBlob(f.Nodes[0], repo, []byte("x"))
+			f.PushImage(f.Nodes[0], repo, "1", "")
 		}
 
 		all, pages := readAllPages(f, "/v2/_catalog?n=3", reposOf)
@@ -161,7 +159,7 @@ func TestCatalogIsPaginated(t *testing.T) {
 		}
 
 		// The next page is right even if the last repository of the previous page was deleted.
-		f.Want(f.Do("DELETE", "/v2/team/app3/blobs/"+digest.FromString("x").String(), nil), 202, "")
+		f.Want(f.Do("DELETE", "/v2/team/app3/manifests/1", nil), 202, "")
 		for _, path := range []string{"/v2/_catalog?n=2&last=team/app3", "/v2/_catalog?n=2&last=team%2Fapp3"} {
 			got := f.Want(f.Do("GET", path, nil), 200, "")
 			if string(got.Content) != `{"repositories":["team/app4","team/app5"]}` || got.Header.Get("Link") == "" {
