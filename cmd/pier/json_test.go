@@ -117,7 +117,7 @@ var dryRuns = map[string]string{
 	"storage bucket rm":        "",
 	"storage gc":               "--now",
 	"trash empty":              "",
-	"trash restore":            "example-shop/web:pr-418",
+	"trash restore":            "example-shop/web:pr-411",
 	"upstream add":             "quay.io --offline",
 	"upstream rm":              "registry.example",
 	"upstream set":             "registry.example --delay 1d",

@@ -74,6 +74,7 @@ func (r repository) readme() string {
 
 - Open the Security page to see which images in use have critical findings.
 - Roll back the tag *latest* of *example-shop/web*.
+- See which images a push has replaced on the Untagged tab of *example-shop/web*, and restore a tag from its trash.
 - Find out why the newest image of *example-payments/api* is blocked.
 - Log in as a team's owner, and compare what you see.
 `
@@ -85,6 +86,8 @@ type release struct {
 	daysAgo int
 	signed  bool
 	inUse   bool
+	// deleted moves the first tag to the trash.
+	deleted bool
 
 	unscanned bool
 	findings  []vulnerability
@@ -128,6 +131,9 @@ var repositories = []repository{
 			{tags: []string{"v2.0.0", "latest"}, daysAgo: 30, findings: []vulnerability{tlsFlaw, zipFlaw, logFlaw}},
 			{tags: []string{"v2.1.0", "stable", "latest"}, daysAgo: 9, inUse: true, findings: []vulnerability{tlsFlaw, logFlaw}},
 			{tags: []string{"v2.2.0", "latest"}, daysAgo: 1, signed: true, findings: []vulnerability{shellFlaw}},
+			{tags: []string{"pr-411"}, daysAgo: 6, unscanned: true, deleted: true},
+			{tags: []string{"pr-418"}, daysAgo: 3, unscanned: true},
+			{tags: []string{"pr-418"}, daysAgo: 2, unscanned: true},
 			{tags: []string{"pr-418"}, unscanned: true},
 		},
 	},

@@ -114,6 +114,13 @@ func (s *seeder) addRepository(ctx context.Context, repo repository) error {
 		if err := s.attach(ctx, repo, r, image); err != nil {
 			return err
 		}
+
+		if r.deleted {
+			deletion := client.DeleteRequest{Repository: repo.path(), Tags: []client.TagAt{{Tag: r.tags[0]}}}
+			if err := client.DeleteImages.Run(ctx, s.operator, deletion); err != nil {
+				return err
+			}
+		}
 	}
 
 	texts := client.RepositoryChange{
