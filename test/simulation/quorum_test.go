@@ -114,12 +114,14 @@ func isolateNode(s *simulation) bool {
 func voteWithOutdatedDisk(s *simulation) bool {
 	voters := shuffled(s, s.voters())
 	minority := (len(voters) - 1) / 2
-	if minority == 0 {
+
+	// A tag can be set only while a running node has each of the image's layers.
+	if minority == 0 || minority >= s.wantedReplicas() {
 		return false
 	}
 	forgetful, behind := voters[0], voters[1:1+minority]
 
-	// The image is pushed in advance, because setting a tag needs no replicas.
+	// The image is pushed in advance, because setting a tag needs only one replica.
 	img := s.mustPush(newImage(s.newName("team/forgotten"), "draft"))
 	s.heal()
 	s.stop(forgetful)

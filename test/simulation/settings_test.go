@@ -66,7 +66,8 @@ func pushToOneZone(s *simulation) bool {
 	}
 
 	isOutside := func(x *node) bool { return x.zone() != "a" }
-	if voters := s.voters(); 2*len(filter(voters, isOutside)) <= len(voters) {
+	voters := s.voters()
+	if 2*len(filter(voters, isOutside)) <= len(voters) {
 		return false
 	}
 
@@ -76,8 +77,9 @@ func pushToOneZone(s *simulation) bool {
 	}
 	s.sleep(pick(s, []time.Duration{0, noticeTime}))
 
+	// While the leader promotes one node after another, the zone can briefly have half of the votes.
 	img := s.nextImage()
-	if s.push(inside[0], img) == nil {
+	if s.push(inside[0], img) == nil && len(s.voters()) == len(voters) {
 		s.checkReplicas(img, outside, 1, "outside zone a when its push was acknowledged")
 	}
 	return true
