@@ -147,6 +147,15 @@ var bugs = []bug{
 	{"found-blob-keeps-its-old-lease", []edit{
 		{"images/gc_leases.go", "!expiresSoon || !caller.Permissions.MayPush(use.Repo)", "!expiresSoon || use.Blob"},
 	}},
+	{"pull-does-not-extend-the-rule", []edit{
+		{"fsm/gc_untagged.go", "return max(rec.Hour, pullHour(lastPull))", "return rec.Hour"},
+	}},
+	{"shortened-rule-misses-dormant-images", []edit{
+		{"fsm/gc_untagged_queries.go", "return end - min(end, policy.keepUntagged())", "return end - end"},
+	}},
+	{"platform-outlives-its-index", []edit{
+		{"fsm/gc_untagged.go", "found && rec.Cause != Replaced &&", "found && rec.Cause == 0 &&"},
+	}},
 	{"running-image-expires", []edit{
 		{"images/in_use.go", `if ref.Digest == "" {`, "if true {"},
 	}},

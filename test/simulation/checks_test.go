@@ -43,6 +43,7 @@ func (s *simulation) checkRound() {
 
 	s.checkListings()
 	s.checkTrash()
+	s.checkKeptImages()
 	s.requirePushes("in a healthy cluster")
 	pullWithheld(s)
 	s.checkCachedImages()
@@ -140,7 +141,7 @@ func (s *simulation) require(timeout time.Duration, violation string, try func()
 
 // promisedImages returns the images that Pier must not lose.
 func (s *simulation) promisedImages() []image {
-	return slices.Concat(s.tags.definitelyTagged(""), s.trash.images, s.hub.promised())
+	return slices.Concat(s.tags.definitelyTagged(""), s.trash.images, s.keptImages, s.hub.promised())
 }
 
 // availableImages returns the promised images that the running nodes have replicas of.

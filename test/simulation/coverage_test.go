@@ -18,6 +18,9 @@ const (
 	hiddenFileReturns = "garbage collection puts a hidden file back"
 	snapshotInstalled = "a member that fell behind the log installs a snapshot"
 	upgradeFinalized  = "an upgrade is finalized"
+	untaggedFinalized = "an upgrade is finalized between changes of untagged images"
+	ruleExpires       = "the keep-untagged rule lets an image go"
+	keptForever       = "an untagged image is kept forever"
 	partitionHolds    = "a partitioned node has no quorum despite detours"
 	uploadTailed      = "a node copies an upload while it arrives"
 )
@@ -35,6 +38,9 @@ var rareBranches = []rareBranch{
 	{name: snapshotInstalled},
 	{name: uploadTailed},
 	{name: upgradeFinalized},
+	{name: untaggedFinalized},
+	{name: ruleExpires},
+	{name: keptForever},
 	{name: partitionHolds},
 	{"a detour leads through a third node", "taking a detour through"},
 	{"a detour uses spare connections", "taking a detour over"},

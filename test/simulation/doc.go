@@ -29,6 +29,8 @@
 //   - After every round, the replicas are spread across the zones, the listings are complete, and every image in the
 //     trash can be restored with all its platforms.
 //   - An image stays until its undo period ends, and as long as it is pulled or in use. After that, Pier removes it.
+//   - An untagged image stays with its platforms and signature exactly as long as a model of the keep-untagged rule
+//     says, while the rule, the leader and the command level change, and across restores.
 //   - A tagged platform stays signed after the undo period of its build.
 //   - Retention deletes exactly the tags that an independent model expects, and no fault lets the owner of a namespace
 //     act outside it.

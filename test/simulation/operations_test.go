@@ -29,8 +29,9 @@ var operations = []operation{
 	{"collect-garbage", 2, collectGarbage},
 	{"maintenance", 2, overlapMaintenance},
 
-	// The following operations are defined in time_test.go.
+	// The following operations are defined in time_test.go and untagged_test.go.
 	{"late-undo", 2, undoAtLastMinute},
+	{"untagged", 6, keepUntaggedImages},
 
 	// The following operations are defined in policies_test.go, access_test.go and webhooks_test.go.
 	{"retention", 2, applyRetention},

@@ -94,6 +94,7 @@ type simulation struct {
 	// The model of what the cluster should contain.
 	tags          *tagModel
 	trash         trash
+	keptImages    []image // untagged images that the keep-untagged rule keeps forever
 	guest         guest
 	scanner       string // the credentials of a robot with the scan permission
 	administrator string // the credentials of a robot with the admin permission
