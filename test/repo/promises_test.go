@@ -86,6 +86,11 @@ var promiseTests = map[string][]string{
 		"api.TestConfirmedLayerStaysForTwelveHours",
 		"api.TestLayerIsNotConfirmedIfItsLeaseCannotBeRenewed",
 	},
+	"removes no pushed image": {
+		"fsm.TestDefaultRuleKeepsWhatNobodyHasDeleted",
+		"images.TestKeptReleaseStaysSigned",
+		"recovery.TestRestoredClusterKeepsUntaggedImages",
+	},
 	"undo a deletion": {
 		"fsm.TestDeletionsCanBeUndoneWithinTheUndoPeriod",
 		"images.TestEveryPushedImageCanBeRestored",
