@@ -306,7 +306,8 @@ func (c *change) restsOnSubject(it item, manifest manifestRecord) bool {
 
 	siblings := 0
 	for range referrersWithoutBuilds(c.tx, it.repo, manifest.Subject) {
-		if siblings++; siblings > maxRestingReferrers {
+		siblings++
+		if siblings > maxRestingReferrers {
 			return false
 		}
 	}
