@@ -31,7 +31,10 @@ func (t policyTransition) hasJointLoss(pattern string, unmanaged []client.Policy
 
 	final := t.after.decisiveRules(pattern, unmanaged)
 	finalHours := t.untaggedHours(t.after, pattern, unmanaged)
-	deletes, blocks, shortens := true, true, true
+
+	deletes := true
+	blocks := true
+	shortens := true
 
 	for _, previewed := range []policySet{t.before, ownChange, otherChanges} {
 		rest := client.CompareRules(previewed.decisiveRules(pattern, unmanaged), final)
