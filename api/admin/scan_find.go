@@ -45,7 +45,7 @@ func (f Finder) Find(ctx context.Context, s *httpguard.Session, in client.FindRe
 	}
 
 	query := report.Query{Text: in.Text, Severity: in.Severity, Fixable: in.Fixable}
-	var found client.Found
+	found := client.Found{Names: report.PackageNames(in.Text)}
 	if mayBeID := strings.Count(in.Text, "-") >= 2; mayBeID {
 		view, err := f.overview.View(ctx, s, "")
 		if err != nil {
@@ -53,7 +53,8 @@ func (f Finder) Find(ctx context.Context, s *httpguard.Session, in client.FindRe
 		}
 
 		query.Aliases = view.Aliases(ctx, strings.TrimSpace(in.Text))
-		found = client.Found{Aliases: query.Aliases, AliasesPending: view.Total().Counting > 0}
+		found.Aliases = query.Aliases
+		found.AliasesPending = view.Total().Counting > 0
 	}
 
 	search, err := f.images.Reports.NewSearch(query, scope)

@@ -29,6 +29,9 @@ type Found struct {
 	Matches []Match `json:"matches"`
 	// Aliases lists other IDs of the vulnerability that were searched for too, from reports that the caller may read.
 	Aliases []string `json:"aliases,omitempty"`
+	// Names lists the package names that were searched for, if the text also had a version. The matches then include
+	// all versions of those packages.
+	Names []string `json:"names,omitempty"`
 	// AliasesPending is true if the node is still reading reports, so that a later search may know more aliases.
 	AliasesPending bool `json:"aliases_pending,omitempty" was:"aliasesPending"`
 	// Searched counts the images that this page covers.
@@ -123,6 +126,7 @@ func (f *Found) Add(page Found) {
 	f.Matches = append(f.Matches, page.Matches...)
 	f.Next = page.Next
 	f.Aliases = page.Aliases
+	f.Names = page.Names
 	f.AliasesPending = f.AliasesPending || page.AliasesPending
 
 	f.Searched.Images += page.Searched.Images

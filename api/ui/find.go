@@ -53,6 +53,7 @@ func (p findPage) search(ctx context.Context, s *httpguard.Session, query url.Va
 
 	page.Matches = found.Matches
 	page.Aliases = found.Aliases
+	page.Names = found.Names
 	page.AliasesPending = found.AliasesPending
 	page.Searched = found.Searched
 	if found.Next != "" {

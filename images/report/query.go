@@ -17,7 +17,8 @@ var ErrSearchText = errors.New("search for a package such as openssl, or a vulne
 // Query says what a Search looks for. At least one field must be set. With Severity or Fixable, it selects only
 // vulnerabilities that haven't been dismissed.
 type Query struct {
-	// Text is the ID or an alias of a vulnerability, part of a package name, or the name of a severity.
+	// Text is the ID or an alias of a vulnerability, part of a package name, or the name of a severity. A version beside
+	// the name is ignored; see PackageNames.
 	Text string
 	// Severity is the name of the lowest severity to select.
 	Severity string
@@ -25,6 +26,8 @@ type Query struct {
 	Fixable bool
 	// Aliases lists other IDs of the vulnerability that Text names.
 	Aliases []string
+
+	names []string // the result of PackageNames
 }
 
 // normalized returns the query in lower case, or an error if it is invalid.
@@ -38,6 +41,8 @@ func (q Query) normalized() (Query, error) {
 	if q.Severity != "" && !slices.Contains(severityNames, q.Severity) {
 		return q, fmt.Errorf("%.40q is not a severity; use critical, high, medium, low or unknown", q.Severity)
 	}
+
+	q.names = PackageNames(q.Text)
 	return q, nil
 }
 
@@ -52,7 +57,9 @@ func (q Query) mayNamePackage() bool {
 }
 
 func (q Query) matchesPackage(name string) bool {
-	return strings.Contains(strings.ToLower(name), q.Text)
+	name = strings.ToLower(name)
+	isPart := func(text string) bool { return strings.Contains(name, text) }
+	return isPart(q.Text) || slices.ContainsFunc(q.names, isPart) || isNameWithNumber(q.Text, name)
 }
 
 // hasID reports whether id is one of the Names of the finding, ignoring case.

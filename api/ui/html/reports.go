@@ -122,7 +122,7 @@ type Find struct {
 	Text, Severity string
 	Fixable, InUse bool
 	Matches        []client.Match
-	Aliases        []string // see client.Found
+	Aliases, Names []string // see client.Found
 	AliasesPending bool
 	// Next is the URL at which the search continues. It is empty on the last page.
 	Next string

@@ -10,6 +10,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/images/report"
 )
 
 // newFind returns the `pier scan find` command.
@@ -22,7 +23,8 @@ func newFind() *cobra.Command {
 		Short: "Find the images that contain a package or a vulnerability",
 		Long: "TEXT is a vulnerability ID or one of its aliases, or part of a package name. Pier searches the scan\n" +
 			"reports and SBOMs of each tagged image that you have permission to pull. " +
-			"`pier scan run` creates such reports.\n\n" +
+			"`pier scan run` creates such reports.\n" +
+			"If TEXT also has a version, Pier lists all versions of the package, so that you can compare them.\n\n" +
 			"With --severity or --fixable, TEXT is optional and dismissed findings are left out. A single argument is\n" +
 			"then a PATTERN if it contains * or ends with /. To name one repository, pass '' as TEXT.",
 		Example: "  pier scan find CVE-2026-1234\n  pier scan find openssl 'prod/**'\n" +
@@ -64,11 +66,6 @@ func filtersFindings(request client.FindRequest) bool {
 }
 
 func findImages(s *cli.Session, request client.FindRequest) error {
-	// A leading @ doesn't introduce a version. It belongs to the name of a scoped package, such as @babel/core.
-	if name, _, hasVersion := strings.Cut(request.Text, "@"); hasVersion && name != "" {
-		return cli.UsageError("search for %s without a version; the result shows the versions", name)
-	}
-
 	search := func(text string) (client.Found, error) {
 		narrowed := request
 		narrowed.Pattern = text
@@ -80,6 +77,11 @@ func findImages(s *cli.Session, request client.FindRequest) error {
 	found, err := cli.Browse(request.Pattern, search, func(found client.Found) bool { return found.Searched.Images == 0 })
 	if err != nil {
 		return err
+	}
+
+	// A node of version 0.6.0 takes the version for part of the name, and finds nothing.
+	if names := report.PackageNames(request.Text); len(names) > 0 && len(found.Names)+len(found.Matches) == 0 {
+		return cli.UsageError("search for %s without a version; the result shows the versions", names[0])
 	}
 
 	if request.Pattern != "" && !request.InUse && found.Searched.Images == 0 {
@@ -151,6 +153,9 @@ func printSearched(w io.Writer, found client.Found) {
 		}
 	}
 
+	if len(found.Names) > 0 {
+		fmt.Fprintln(w, "searched for all versions of", cli.CleanLine(strings.Join(found.Names, ", ")))
+	}
 	if len(found.Aliases) > 0 {
 		fmt.Fprintln(w, "also searched for", strings.Join(found.Aliases, ", "))
 	}

@@ -1,0 +1,63 @@
+package report
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestSearchWithAVersionFindsThePackage(t *testing.T) {
+	for name, texts := range map[string][]string{
+		"xz-utils": {
+			"xz-utils 5.6.0", "xz-utils@5.6.0", "xz-utils:5.6.0", "xz-utils=5.6.0", "xz-utils == 5.6.0", "xz-utils<5.6.2",
+			"xz-utils v5", "xz-utils (5.6.0)", "xz-utils-5.6.0", "xz-utils/5.6.0", "xz-utils_5.6.0-0.2_amd64.deb",
+			"XZ Utils 5.6.0", "xz-utils versions 5.6.0 through 5.6.1", "5.6.0 and 5.6.1 of xz-utils", "xz-5.6.0.tar.gz",
+			"xz-utils\u00a05.6.0", "`xz-utils` 5.6.0", "xz-utils@latest", "pkg:deb/debian/xz-utils@5.6.0?arch=amd64",
+			"pkg:deb/debian/xz-utils", "xz-utils:amd64 1:5.6.0",
+		},
+		"log4j-core": {
+			"org.apache.logging.log4j:log4j-core:2.14.1", "log4j-core-2.14.1.jar", "Apache Log4j 2.14.1",
+			"pkg:maven/org.apache.logging.log4j/log4j-core@2.14.1",
+		},
+		"@babel/core":      {"@babel/core", "@babel/core@7.1.0", "@babel/core ^7", "pkg:npm/%40babel/core@7.1.0"},
+		"golang.org/x/net": {"golang.org/x/net@v0.1.0", "pkg:golang/golang.org/x/net@v0.1.0"},
+		"stdlib":           {"stdlib go1.21.0"},
+		"systemd":          {"systemd 252", "systemd-252", "systemd-252-14.el9.x86_64"},
+		"389-ds-base":      {"389-ds-base", "389-ds-base 2.3.1"},
+		"python3.11":       {"python3.11", "python3.11 3.11.2"},
+	} {
+		for _, text := range texts {
+			query, err := Query{Text: text}.normalized()
+			if err != nil || !query.matchesPackage(name) {
+				t.Errorf("a search for %q (names %q, error %v) misses the package %s", text, query.names, err, name)
+			}
+			if query.matchesPackage("libcrypto-inetutils2") && !strings.Contains(text, "Utils") {
+				t.Errorf("a search for %q (names %q) finds an unrelated package", text, query.names)
+			}
+		}
+	}
+}
+
+func TestNamesWithDigitsHaveNoVersion(t *testing.T) {
+	for _, text := range []string{
+		"libssl3", "libglib2.0-0", "gcc-12-base", "gopkg.in/yaml.v3", "github.com/go-chi/chi/v5", "@babel/core",
+		"org.example:core", "Simple Launcher", "CVE-2026-1234", "RHSA-2026:1234", "GHSA-2222-3333-4445", "",
+	} {
+		if names := PackageNames(text); names != nil {
+			t.Errorf("PackageNames(%q) = %q, want none", text, names)
+		}
+	}
+}
+
+func FuzzPackageNames(f *testing.F) {
+	f.Add("xz-utils versions 5.6.0 through 5.6.1")
+	f.Add("pkg:npm/%40babel/core@7.1.0")
+	f.Add("pkg:npm")
+
+	f.Fuzz(func(t *testing.T, text string) {
+		for _, name := range PackageNames(text) {
+			if name == "" {
+				t.Errorf("PackageNames(%q) has an empty name, which would match every package", text)
+			}
+		}
+	})
+}
