@@ -108,6 +108,7 @@ nav:
       - Failed backups: runbooks/failed-backups.md
       - Problems with the bucket: runbooks/bucket.md
       - Failed scans: runbooks/failed-scans.md
+      - Vulnerable images: runbooks/vulnerable-images.md
       - Failed webhooks: runbooks/failed-webhooks.md
   - Concepts:
       - High availability and replication: concepts/replication.md

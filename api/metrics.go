@@ -3,12 +3,14 @@ package api
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
 
 	"pier/api/access/auth"
 	"pier/api/access/httpguard"
@@ -196,38 +198,54 @@ func resultOf(info *request.Info) string {
 
 // getMetrics serves /metrics to authorized clients.
 func (a *API) getMetrics(w http.ResponseWriter, r *http.Request) error {
-	if err := a.authorizeMetrics(request.Of(w), r); err != nil {
+	seesInUse, err := a.authorizeMetrics(request.Of(w), r)
+	if err != nil {
 		return err
 	}
-	return a.metrics.send(w, r)
+	if !seesInUse {
+		return sendMetrics(w, r, without(a.metrics.registry, criticalInUseMetric))
+	}
+	return sendMetrics(w, r, a.metrics.registry)
 }
 
-// send responds with all metrics, without checking any permissions.
-func (m *metrics) send(w http.ResponseWriter, r *http.Request) error {
+// without returns a gatherer that omits the metric with the given name.
+func without(all prometheus.Gatherer, name string) prometheus.GathererFunc {
+	return func() ([]*dto.MetricFamily, error) {
+		families, err := all.Gather()
+		return slices.DeleteFunc(families, func(family *dto.MetricFamily) bool { return family.GetName() == name }), err
+	}
+}
+
+// sendMetrics responds with metrics, without checking any permissions.
+func sendMetrics(w http.ResponseWriter, r *http.Request, metrics prometheus.Gatherer) error {
 	request.SendBuffered(w, func(w http.ResponseWriter) {
-		promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{}).ServeHTTP(w, r)
+		promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 	})
 	return nil
 }
 
 // authorizeMetrics decides whether a client may read the metrics. Unless they are public, the client must be on this
-// machine, or have permission to monitor the cluster or to pull every repository.
-func (a *API) authorizeMetrics(info *request.Info, r *http.Request) error {
+// machine, or have permission to monitor the cluster or to pull every repository. seesInUse is false for a stranger who
+// qualifies only because all repositories are public.
+func (a *API) authorizeMetrics(info *request.Info, r *http.Request) (seesInUse bool, err error) {
 	if a.cfg.MetricsPublic || info.Operator() {
-		return nil
+		return true, nil
 	}
 	if httpguard.IsLocal(r) && a.access.CheckHost(r) == nil {
-		return nil
+		return true, nil
 	}
 
 	// A node with a damaged state isn't ready, but its metrics must still raise the alert.
 	if err := a.checkReady(); err != nil && a.state.Damage() == nil {
-		return &model.UnavailableError{Reason: err.Error(), Err: err}
+		return false, &model.UnavailableError{Reason: err.Error(), Err: err}
 	}
 
 	permission := httpguard.Permission{Need: httpguard.PullAll}
-	_, err := a.access.Authorize(info, r, permission)
-	return a.access.Challenge(r, err, permission)
+	s, err := a.access.Authorize(info, r, permission)
+	if err != nil {
+		return false, a.access.Challenge(r, err, permission)
+	}
+	return s.SeesInUse(), nil
 }
 
 // poolCollector exports the usage of one of the pools that limit clients. name becomes the value of the "pool" label.

@@ -48,7 +48,7 @@ func (a *API) scrape(w http.ResponseWriter, r *http.Request) error {
 	if err := awaitAdmission(r); err != nil {
 		return err
 	}
-	return a.metrics.send(w, r)
+	return sendMetrics(w, r, a.metrics.registry)
 }
 
 // Run does the API's background work until ctx is canceled: it records the disk usage for the web UI, refreshes the

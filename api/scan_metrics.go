@@ -4,14 +4,26 @@ import (
 	"context"
 
 	"pier/images/overview"
+	"pier/images/report"
 )
 
-// scanCollector shows whether `pier scan run` keeps up, on registries that use it. It exports no numbers of findings
-// and no names, because the metrics may be public.
+// criticalInUseMetric is the only metric that strangers must not see, although they may read the others.
+const criticalInUseMetric = "pier_scan_critical_images_in_use"
+
+// scanCollector counts the vulnerable images, and shows whether `pier scan run` keeps up on registries that use it. It
+// exports no names, because the metrics may be public.
 func scanCollector(findings *overview.Overview) collectorFunc {
 	return func(out metricWriter) {
 		tally, err := findings.Monitor(context.Background())
-		if err != nil || !tally.UsesScanner() {
+		if err != nil {
+			return
+		}
+
+		hasReports := tally.Images > tally.Unscanned || tally.Worst != report.Counts{}
+		if hasReports {
+			writeVulnerableImages(out, tally)
+		}
+		if !tally.UsesScanner() {
 			return
 		}
 
@@ -32,4 +44,13 @@ func scanCollector(findings *overview.Overview) collectorFunc {
 				"Time of the last report for the image that `pier scan run` has scanned least recently.")
 		}
 	}
+}
+
+func writeVulnerableImages(out metricWriter, tally overview.Tally) {
+	for severity, count := range tally.BySeverity {
+		out.with("severity", report.Severity(severity).String()).gauge("pier_scan_vulnerable_images", float64(count),
+			"Images that have a tag or are in use, by the severity of their worst finding that isn't dismissed.")
+	}
+	out.gauge("pier_scan_critical_images_in_use", float64(tally.CriticalInUse),
+		"Images in use that have critical findings.")
 }

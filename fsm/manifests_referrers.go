@@ -433,19 +433,19 @@ func namesUntagged(tx *bolt.Tx, name oci.Repo, tag oci.Tag) bool {
 	return exists(tx, manifestItem(repo.trash(), hashOf(named)))
 }
 
-// ReferrersMention reports whether the record of any referrer contains text, such as the name of an annotation. It
-// decodes nothing, so it is a cheap way to rule out that a kind of attachment exists. It fails only if the state can't
-// be read.
-func (s *State) ReferrersMention(text string) (bool, error) {
-	wanted := []byte(text)
-
+// ReferrersMention reports whether the record of any referrer contains one of the texts, such as the name of an
+// annotation. It decodes nothing, so it is a cheap way to rule out that a kind of attachment exists. It fails only if
+// the state can't be read.
+func (s *State) ReferrersMention(texts ...string) (bool, error) {
 	return query(s, func(tx *bolt.Tx) (bool, error) {
 		cursor := tx.Bucket(tableReferrers).Cursor()
 		for k, record := cursor.First(); k != nil; k, record = cursor.Next() {
 			if bytes.Equal(record, largeMark) {
 				record = valueOf(tx, tableReferrers, k)
 			}
-			if bytes.Contains(record, wanted) {
+
+			isMentioned := func(text string) bool { return bytes.Contains(record, []byte(text)) }
+			if slices.ContainsFunc(texts, isMentioned) {
 				return true, nil
 			}
 		}

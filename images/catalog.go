@@ -30,6 +30,8 @@ const (
 type Viewer interface {
 	MayPull(repo oci.Repo) bool
 	MayPush(repo oci.Repo) bool
+	// SeesInUse reports whether the client may learn which images are in use.
+	SeesInUse() bool
 	// HidesTag reports whether the name of a tag would reveal a digest that the client must not learn.
 	HidesTag(repo oci.Repo, tag oci.Tag) bool
 	// EachRepository visits the repositories that match a pattern and that the client may pull, sorted by name. It
@@ -68,8 +70,14 @@ func (c *Catalog) Moves(name oci.Repo, tag oci.Tag, limit int) ([]fsm.Move, erro
 	return c.state.History(name, tag, limit)
 }
 
-// Usage returns where the reported images are running.
-func (c *Catalog) Usage(repo oci.Repo) (Usage, error) { return ReadUsageIn(c.state, repo) }
+// Usage returns the images of a repository that are in use, as far as the viewer may know. It returns the errors of
+// ReadUsageIn.
+func (c *Catalog) Usage(viewer Viewer, repo oci.Repo) (Usage, error) {
+	if !viewer.SeesInUse() {
+		return Usage{}, nil
+	}
+	return ReadUsageIn(c.state, repo)
+}
 
 // InUseLists returns the reported lists of running images.
 func (c *Catalog) InUseLists() ([]InUseList, error) { return InUseLists(c.state) }

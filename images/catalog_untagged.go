@@ -49,7 +49,7 @@ func (c *Catalog) Untagged(
 		return nil, next, err
 	}
 
-	usage, err := c.Usage(repo)
+	usage, err := c.Usage(viewer, repo)
 	if err != nil {
 		return nil, "", err
 	}

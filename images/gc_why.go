@@ -35,7 +35,7 @@ func (c *Catalog) WhyTag(viewer Viewer, repo oci.Repo, tag oci.Tag) (Reason, err
 		return Reason{}, err
 	}
 
-	usage, err := c.Usage(repo)
+	usage, err := c.Usage(viewer, repo)
 	if err != nil {
 		return Reason{}, err
 	}
@@ -57,7 +57,7 @@ func (c *Catalog) Why(
 			return true, err
 		}
 
-		usage, err := c.Usage(repo)
+		usage, err := c.Usage(viewer, repo)
 		if err != nil {
 			return false, err
 		}
@@ -79,7 +79,7 @@ func (c *Catalog) Why(
 
 // WhyImage is like Why, for one manifest in a repository that the viewer may pull.
 func (c *Catalog) WhyImage(ctx context.Context, viewer Viewer, repo oci.Repo, d digest.Digest) ([]Reason, error) {
-	usage, err := c.Usage(repo)
+	usage, err := c.Usage(viewer, repo)
 	if err != nil {
 		return nil, err
 	}

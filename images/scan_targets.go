@@ -55,6 +55,8 @@ type TargetQuery struct {
 	Author, Tool string
 	// OnlyInUse leaves out the images that no in-use list names.
 	OnlyInUse bool
+	// IgnoreUse treats all images as unused, for a client that may not learn which are in use.
+	IgnoreUse bool
 	// TagPattern, unless it is empty, leaves out the images to which no matching tag leads.
 	TagPattern string
 	// SkipUntagged leaves out the images that are targets only because of a gate, and OnlyUntagged all others.
@@ -87,6 +89,9 @@ func (s *Scans) NewTargetPage(query TargetQuery) (*TargetPage, error) {
 	lists, err := InUseLists(s.state)
 	if err != nil {
 		return nil, err
+	}
+	if query.IgnoreUse {
+		lists = nil
 	}
 	return &TargetPage{scans: s, query: query, lists: lists, began: time.Now()}, nil
 }

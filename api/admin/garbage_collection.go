@@ -280,6 +280,6 @@ func clientReason(s *httpguard.Session, reason images.Reason) client.Reason {
 		Cached:     reason.Cached,
 		VouchesFor: reason.BorrowedBy.String(),
 		Unknown:    reason.Unknown,
-		InUse:      clientUses(s, reason.InUse),
+		InUse:      clientUses(reason.InUse),
 	}
 }

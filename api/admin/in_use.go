@@ -55,13 +55,11 @@ func (u inUse) describe(list images.InUseList) client.InUseList {
 	return described
 }
 
-// clientUses describes the lists that contain an image. Their names are those of accounts and clusters, so anonymous
-// callers learn only that the image is in use.
-func clientUses(s *httpguard.Session, lists []*images.InUseList) []client.InUse {
-	if len(lists) > 0 && s.Caller().Name == "" && s.IsTenant() {
-		return []client.InUse{{Name: "(hidden)", Reported: lists[0].Reported}}
-	}
+// inUseNeedsLogin tells an anonymous caller what a result leaves out.
+const inUseNeedsLogin = "log in to see which images are in use"
 
+// clientUses describes the lists that contain an image.
+func clientUses(lists []*images.InUseList) []client.InUse {
 	var uses []client.InUse
 	for _, list := range lists {
 		uses = append(uses, client.InUse{Name: list.Name, Reported: list.Reported})

@@ -33,7 +33,7 @@ func (rs Repositories) Preview(
 	p := previewer{state: rs.state, session: s, repo: oci.Repo(in.Repository)}
 	p.result.Affected = []client.Affected{}
 
-	p.usage, err = images.ReadUsageIn(rs.state, p.repo)
+	p.usage, err = rs.images.Catalog.Usage(s, p.repo)
 	if err != nil {
 		return client.Preview{}, err
 	}
@@ -76,6 +76,10 @@ func (rs Repositories) PreviewWithEarlier(
 	}
 
 	repo := oci.Repo(in.Repository)
+	if !s.SeesInUse() {
+		s.Warn(inUseNeedsLogin)
+	}
+
 	digests := strings.Fields(in.Digests)
 	if len(digests) != 1 || in.Tag != "" || !s.MayAdmin(repo) {
 		return preview, nil
@@ -212,7 +216,7 @@ func (p *previewer) add(tag oci.Tag, d digest.Digest) {
 	p.result.Add(client.Affected{
 		Tag:       string(tag),
 		Digest:    d.String(),
-		InUse:     clientUses(p.session, p.usage.Of(p.repo, tag, d)),
+		InUse:     clientUses(p.usage.Of(p.repo, tag, d)),
 		Immutable: tag != "" && p.rules.IsImmutable(tag),
 	})
 }

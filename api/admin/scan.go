@@ -39,10 +39,15 @@ func (st scanTargets) list(
 		return client.ScanTargets{}, err
 	}
 
+	if in.InUse && !s.SeesInUse() {
+		return client.ScanTargets{}, httpguard.ErrLogin
+	}
+
 	query := images.TargetQuery{
 		Author:       s.Caller().Name,
 		Tool:         in.Tool,
 		OnlyInUse:    in.InUse,
+		IgnoreUse:    !s.SeesInUse(),
 		TagPattern:   in.Tag,
 		SkipUntagged: in.SkipUntagged,
 		OnlyUntagged: in.OnlyUntagged,

@@ -38,6 +38,10 @@ func (f Finder) Find(ctx context.Context, s *httpguard.Session, in client.FindRe
 
 	var scope *report.Scope
 	if in.InUse {
+		if !s.SeesInUse() {
+			return client.Found{}, httpguard.ErrLogin
+		}
+
 		scope, err = f.images.Catalog.InUseScope(s)
 		if err != nil {
 			return client.Found{}, err

@@ -38,9 +38,12 @@ func (rs Repositories) listTags(ctx context.Context, s *httpguard.Session, in cl
 
 	var usage images.Usage
 	if in.InUse {
-		usage, err = images.ReadUsageIn(rs.state, oci.Repo(in.Repository))
+		usage, err = rs.images.Catalog.Usage(s, oci.Repo(in.Repository))
 		if err != nil {
 			return client.Tags{}, err
+		}
+		if !s.SeesInUse() {
+			s.Warn(inUseNeedsLogin)
 		}
 	}
 
@@ -95,7 +98,7 @@ func (rs Repositories) listTags(ctx context.Context, s *httpguard.Session, in cl
 		budgets = append(budgets, budget)
 
 		described := rs.describeTag(budget, in, tag)
-		described.InUse = clientUses(s, usage.Of(repo, tag.Tag, tag.Digest))
+		described.InUse = clientUses(usage.Of(repo, tag.Tag, tag.Digest))
 		described.Immutable = rules.IsImmutable(tag.Tag)
 		described.Locked = described.Immutable && binding.IsImmutable(tag.Tag)
 		page.Tags = append(page.Tags, described)

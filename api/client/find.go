@@ -17,7 +17,7 @@ type FindRequest struct {
 	// After is the `next` cursor of the previous page. Omit it for the first page.
 	After string `json:"after,omitempty"`
 	// InUse searches only the images on in-use lists, including untagged ones. If the caller may not push, untagged
-	// images are counted as `unreadable` instead.
+	// images are counted as `unreadable` instead. The caller must have logged in.
 	InUse bool `json:"in_use,string,omitempty"`
 	// Complete lists up to 10,000 matches for each image, instead of 100.
 	Complete bool `json:"complete,string,omitempty"`

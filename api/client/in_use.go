@@ -23,7 +23,7 @@ func (r InUseRequest) target() string { return r.Name }
 
 // InUse identifies an in-use list, which records the images that are running in a cluster or on a host.
 type InUse struct {
-	// Name is the name of the in-use list, or `(hidden)` if the caller hasn't logged in.
+	// Name is the name of the in-use list.
 	Name string `json:"name"`
 	// Reported is when the list was last updated.
 	Reported time.Time `json:"reported"`

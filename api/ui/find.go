@@ -29,6 +29,8 @@ func (p findPage) search(ctx context.Context, s *httpguard.Session, query url.Va
 		Severity: query.Get("severity"),
 		Fixable:  query.Get("fixable") == "true",
 		InUse:    query.Get("in_use") == "true",
+
+		SeesInUse: s.SeesInUse(),
 	}
 	if !page.HasQuery() {
 		return page, nil

@@ -152,7 +152,7 @@ func (p repositoryPages) addTags(r *http.Request, s *httpguard.Session, page *ht
 		return err
 	}
 
-	usage, err := p.catalog.Usage(oci.Repo(page.Name))
+	usage, err := p.catalog.Usage(s, oci.Repo(page.Name))
 	if err != nil {
 		return err
 	}

@@ -316,6 +316,17 @@ groups:
           remedy: Read the errors on the Security page, or in the log of `pier scan run`.
           runbook: docs/runbooks/failed-scans.md#symptoms
 
+      # The range bridges a restart, after which a node has to read the reports again.
+      - alert: PierCriticalFindingsInUse
+        expr: >-
+          max by (job) (max_over_time(pier_scan_critical_images_in_use[5m])) > 0
+          or ignoring (alertname) pier:held_alerts{alertname="PierCriticalFindingsInUse"}
+        labels: {severity: warning}
+        annotations:
+          summary: Images that are in use have critical vulnerabilities.
+          remedy: List them with `pier scan find --severity critical --in-use`, and deploy fixed images.
+          runbook: docs/runbooks/vulnerable-images.md#symptoms
+
       - alert: PierDamagedBlobs
         expr: >-
           increase(pier_blobs_damaged_total[1h]) > 0

@@ -24,14 +24,17 @@ type ListedImage struct {
 
 // ImageList is a sorted selection of the images in a SecurityView. Images that are in use come first.
 type ImageList struct {
-	overview *Overview
-	entries  []listEntry
+	view    *SecurityView
+	entries []listEntry
 }
 
 type listEntry struct {
 	repo  *viewedRepo
 	image *countedImage
 }
+
+// isInUse reports whether an image is in use, as far as the viewer may know. Even its place in a list would tell.
+func (v *SecurityView) isInUse(image *countedImage) bool { return v.showsUse && image.inUse }
 
 // WithSeverity lists the images that have a finding of the given severity, the worst first.
 func (v *SecurityView) WithSeverity(severity report.Severity) ImageList {
@@ -42,7 +45,7 @@ func (v *SecurityView) WithSeverity(severity report.Severity) ImageList {
 // Incomplete lists the images that Tally.Incomplete counts. Those that nobody has tried to scan come last.
 func (v *SecurityView) Incomplete() ImageList {
 	// Those can be most of the registry, and are already in order, so sorting the others around them would be slow.
-	isLast := func(i *countedImage) bool { return i.scan == nil && !i.inUse }
+	isLast := func(i *countedImage) bool { return i.scan == nil && !v.isInUse(i) }
 	isFirst := func(i *countedImage) bool { return i.isIncomplete() && !isLast(i) }
 
 	list := v.list(isFirst, func(a, b *countedImage) int { return trueFirst(a.scan != nil, b.scan != nil) })
@@ -118,9 +121,9 @@ func (v *SecurityView) Occurrences(ids ...string) Occurrences {
 func (v *SecurityView) list(include func(*countedImage) bool, compare func(a, b *countedImage) int) ImageList {
 	entries := v.appendEntries(nil, include)
 	slices.SortStableFunc(entries, func(a, b listEntry) int {
-		return cmp.Or(trueFirst(a.image.inUse, b.image.inUse), compare(a.image, b.image))
+		return cmp.Or(trueFirst(v.isInUse(a.image), v.isInUse(b.image)), compare(a.image, b.image))
 	})
-	return ImageList{overview: v.overview, entries: entries}
+	return ImageList{view: v, entries: entries}
 }
 
 func (v *SecurityView) appendEntries(entries []listEntry, include func(*countedImage) bool) []listEntry {
@@ -154,7 +157,7 @@ func (l ImageList) Slice(from, to int) []ListedImage {
 			continue
 		}
 
-		image := ListedImage{Reference: ref, InUse: entry.image.inUse}
+		image := ListedImage{Reference: ref, InUse: l.view.isInUse(entry.image)}
 		if entry.image.scan != nil {
 			image.ScanState = entry.image.scan.ScanState
 		}
@@ -170,7 +173,7 @@ func (l ImageList) resolve(entry listEntry) (images.Reference, bool) {
 	}
 
 	tag := oci.Tag(entry.image.name)
-	d, err := l.overview.state.ResolveTag(entry.repo.name, tag)
-	isSameImage := err == nil && maphash.Comparable(l.overview.seed, d) == entry.image.key
+	d, err := l.view.overview.state.ResolveTag(entry.repo.name, tag)
+	isSameImage := err == nil && maphash.Comparable(l.view.overview.seed, d) == entry.image.key
 	return images.Reference{Repo: entry.repo.name, Tag: tag, Digest: d}, isSameImage
 }

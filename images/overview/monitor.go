@@ -22,9 +22,8 @@ type monitored struct {
 	expires time.Time
 }
 
-// Monitor returns the counts of the whole registry for metrics and checks. They may be five minutes old. Unless `pier
-// scan run` has attached something, Monitor counts nothing and returns a zero Tally. It fails if the state can't be
-// read.
+// Monitor returns the counts of the whole registry for metrics and checks. They may be five minutes old. In a registry
+// without signs of scans, Monitor counts nothing and returns a zero Tally. It fails if the state can't be read.
 func (o *Overview) Monitor(ctx context.Context) (Tally, error) {
 	index := o.state.AppliedIndex()
 	if last := o.monitored.Load(); last != nil {
@@ -50,7 +49,7 @@ func (o *Overview) Monitor(ctx context.Context) (Tally, error) {
 }
 
 func (o *Overview) countIfScanned(ctx context.Context) (Tally, error) {
-	mayBeScanned, err := o.state.ReferrersMention(model.AnnotationScanRole)
+	mayBeScanned, err := o.mayHaveScans()
 	if err != nil || !mayBeScanned {
 		return Tally{}, err
 	}
@@ -63,9 +62,23 @@ func (o *Overview) countIfScanned(ctx context.Context) (Tally, error) {
 		names = append(names, name)
 	}
 
-	view, err := o.view(ctx, names, func(oci.Repo) bool { return true })
+	view, err := o.view(ctx, names, true, func(oci.Repo) bool { return true })
 	if err != nil {
 		return Tally{}, err
 	}
 	return view.Total(), nil
+}
+
+// mayHaveScans reports whether any referrer looks like a scan report. The attestations of cosign 2 aren't referrers,
+// and are costly to rule out. They matter most for the images in use, so any in-use list counts too.
+func (o *Overview) mayHaveScans() (bool, error) {
+	inputs, err := o.currentInputs()
+	if err != nil {
+		return false, err
+	}
+	if len(inputs.lists) > 0 {
+		return true, nil
+	}
+
+	return o.state.ReferrersMention(model.AnnotationScanRole, "sarif", "grype", "trivy", "vuln", "cyclonedx")
 }

@@ -83,16 +83,18 @@ func (o *Overview) View(ctx context.Context, viewer images.Viewer, pattern strin
 
 // ViewOf is like View for the named repositories. The caller must have checked that the viewer may pull them.
 func (o *Overview) ViewOf(ctx context.Context, viewer images.Viewer, names []oci.Repo) (*SecurityView, error) {
-	return o.view(ctx, names, viewer.MayPush)
+	return o.view(ctx, names, viewer.SeesInUse(), viewer.MayPush)
 }
 
-func (o *Overview) view(ctx context.Context, names []oci.Repo, mayPush func(oci.Repo) bool) (*SecurityView, error) {
+func (o *Overview) view(
+	ctx context.Context, names []oci.Repo, seesInUse bool, mayPush func(oci.Repo) bool,
+) (*SecurityView, error) {
 	inputs, err := o.currentInputs()
 	if err != nil {
 		return nil, err
 	}
 
-	view := &SecurityView{overview: o, repos: make([]viewedRepo, 0, len(names))}
+	view := &SecurityView{overview: o, showsUse: seesInUse, repos: make([]viewedRepo, 0, len(names))}
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		basis, err := o.basisOf(name, inputs)
 		if images.IsUnknown(err) {
@@ -111,7 +113,7 @@ func (o *Overview) view(ctx context.Context, names []oci.Repo, mayPush func(oci.
 	for i := range view.repos {
 		repo := &view.repos[i]
 		repo.counted, repo.counting = o.await(ctx, repo)
-		repo.showsUntagged = repo.counted.untagged.Images > 0 && mayPush(repo.name)
+		repo.showsUntagged = seesInUse && repo.counted.untagged.Images > 0 && mayPush(repo.name)
 	}
 	return view, nil
 }

@@ -123,6 +123,7 @@ func oneIf(condition bool) int {
 type SecurityView struct {
 	overview *Overview
 	repos    []viewedRepo // sorted by name
+	showsUse bool         // see Viewer.SeesInUse
 }
 
 // viewedRepo is a repository in a SecurityView.
@@ -137,12 +138,15 @@ type viewedRepo struct {
 	showsUntagged bool
 }
 
-func (r *viewedRepo) tally() Tally {
+func (v *SecurityView) tallyOf(r *viewedRepo) Tally {
 	tally := r.counted.tagged
 	tally.AttachmentTags = r.counted.attachmentTags
 	tally.Counting = oneIf(r.counting)
 	if r.showsUntagged {
 		tally.Add(r.counted.untagged)
+	}
+	if !v.showsUse {
+		tally.CriticalInUse = 0
 	}
 	return tally
 }
@@ -155,14 +159,14 @@ func (v *SecurityView) Of(name oci.Repo) Tally {
 	if !found {
 		return Tally{}
 	}
-	return v.repos[i].tally()
+	return v.tallyOf(&v.repos[i])
 }
 
 // Total returns the counts of all repositories in the view.
 func (v *SecurityView) Total() Tally {
 	var total Tally
 	for i := range v.repos {
-		total.Add(v.repos[i].tally())
+		total.Add(v.tallyOf(&v.repos[i]))
 	}
 	return total
 }
@@ -177,7 +181,7 @@ func (v *SecurityView) ByNamespace() map[string]Tally {
 		}
 
 		total := totals[namespace]
-		total.Add(repo.tally())
+		total.Add(v.tallyOf(&repo))
 		totals[namespace] = total
 	}
 	return totals
@@ -188,7 +192,7 @@ func (v *SecurityView) ByNamespace() map[string]Tally {
 func (v *SecurityView) Withheld() int {
 	withheld := 0
 	for _, repo := range v.repos {
-		if !repo.showsUntagged {
+		if v.showsUse && !repo.showsUntagged {
 			withheld += repo.counted.untagged.Images
 		}
 	}

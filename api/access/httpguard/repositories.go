@@ -86,6 +86,10 @@ func ParsePattern(text string) (pattern.Pattern, error) {
 	return parsed, nil
 }
 
+// SeesInUse reports whether the caller may learn which images are in use. Together with the scan reports, that would
+// tell a stranger what to attack, so it takes a login unless access control is off.
+func (s *Session) SeesInUse() bool { return s.caller.IsLoggedIn() || !s.IsTenant() }
+
 // HidesTag reports whether a tag must be left out of listings for this caller. A tag such as sha256-DIGEST.sig reveals
 // the digest of an image. If that image has been deleted or replaced, the tag is listed only for callers who may push.
 // Other callers can still pull the tag, to verify an image whose digest they already know.

@@ -124,6 +124,8 @@ type Find struct {
 	Matches        []client.Match
 	Aliases, Names []string // see client.Found
 	AliasesPending bool
+	// SeesInUse reports that the visitor may search the images in use.
+	SeesInUse bool
 	// Next is the URL at which the search continues. It is empty on the last page.
 	Next string
 }

@@ -283,7 +283,7 @@ func TestMetricsAndDoctorReportOldAndFailedScans(t *testing.T) {
 		d := f.pushCritical("app", "1")
 		old := f.push("old", "1")
 		f.addAdministrator()
-		want("pier_scan_", false)
+		want("pier_scan_last_success", false)
 		want(`"scans"`, false)
 
 		f.LogEpoch = time.Now().AddDate(0, 0, -9).UnixMilli()

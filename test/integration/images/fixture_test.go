@@ -73,8 +73,10 @@ type viewer struct {
 	readOnly bool
 }
 
-func (v viewer) MayPull(repo oci.Repo) bool      { return repo != "secret" }
-func (v viewer) MayPush(repo oci.Repo) bool      { return v.MayPull(repo) && !v.readOnly }
+func (v viewer) MayPull(repo oci.Repo) bool { return repo != "secret" }
+func (v viewer) MayPush(repo oci.Repo) bool { return v.MayPull(repo) && !v.readOnly }
+func (v viewer) SeesInUse() bool            { return true }
+
 func (v viewer) HidesTag(oci.Repo, oci.Tag) bool { return false }
 
 func (v viewer) EachRepository(_ context.Context, _, after string, visit func(oci.Repo) (bool, error)) error {

@@ -49,6 +49,7 @@ var metricLabels = map[string]string{
 	"pier_limit_":                        "pool",
 	"pier_raft_role":                     "role",
 	"pier_registry_requests_total":       "result",
+	"pier_scan_vulnerable_images":        "severity",
 	"pier_tolerated_node_failures":       "operation",
 	"pier_upstream_":                     "upstream",
 	"pier_virtual_ip_holders":            "address",

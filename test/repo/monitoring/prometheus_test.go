@@ -19,6 +19,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 
+	"pier/api/client"
 	"pier/test/kit/ports"
 	"pier/test/kit/process"
 	"pier/test/kit/wait"
@@ -78,6 +79,8 @@ func TestPrometheusAnswersDashboardQueriesAndFiresAlerts(t *testing.T) {
 		t.Errorf("the metrics port answers /v2/ with %s, want 404", resp.Status)
 	}
 
+	wantAlertForVulnerableImage(t, c.Nodes[0], hosts[0].Listen, server)
+
 	stopped := `ALERTS{alertname="PierNodeDown", alertstate="firing", instance="` + targets[2] + `"}`
 	if hasData(server, stopped) == nil {
 		t.Error("the alert for a stopped node fired although the node is running, want no alert")
@@ -88,6 +91,27 @@ func TestPrometheusAnswersDashboardQueriesAndFiresAlerts(t *testing.T) {
 	wait.Until(t, patience, "the leader's finding", func() error {
 		return hasData(server, `ALERTS{alertname="PierDoctorProblem", check="reach", node="n3"}`)
 	})
+}
+
+// wantAlertForVulnerableImage checks that a critical finding fires an alert only once its image is in use.
+func wantAlertForVulnerableImage(t *testing.T, node *process.Node, registry, server string) {
+	const (
+		firing = `ALERTS{alertname="PierCriticalFindingsInUse", alertstate="firing"}`
+		report = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"CVE-1","severity":"Critical"}}]}`
+	)
+
+	_, err := node.Pier(t.Context(), "scan", "run", "app:1", "--exec", "echo '"+report+"'")
+	must(t, err)
+	wait.Until(t, patience, "the vulnerable image", func() error {
+		return hasData(server, `pier_scan_vulnerable_images{severity="critical"} == 1`)
+	})
+	if hasData(server, firing) == nil {
+		t.Error("the alert for critical findings fired although the image isn't in use, want no alert")
+	}
+
+	api := client.New(client.Options{Server: "http://" + registry})
+	must(t, client.SetInUse.Run(t.Context(), api, client.InUseRequest{Name: "prod", Images: []string{"app:1"}}))
+	wait.Until(t, patience, "the alert for critical findings", func() error { return hasData(server, firing) })
 }
 
 // startPrometheus starts a Prometheus server that scrapes the targets, and returns its URL.

@@ -296,6 +296,20 @@ tests:
               runbook: docs/runbooks/failed-scans.md#symptoms
   - interval: 1m
     input_series:
+      - {series: 'pier_scan_critical_images_in_use{job="bad", instance="a"}', values: '0 2 2 0 0 2x10'}
+      - {series: 'pier_scan_critical_images_in_use{job="good", instance="b"}', values: '0x15'}
+      - {series: 'pier_scan_vulnerable_images{job="good", instance="b", severity="critical"}', values: '7x15'}
+    alert_rule_test:
+      - alertname: PierCriticalFindingsInUse
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {job: bad, severity: warning}
+            exp_annotations:
+              summary: Images that are in use have critical vulnerabilities.
+              remedy: List them with `pier scan find --severity critical --in-use`, and deploy fixed images.
+              runbook: docs/runbooks/vulnerable-images.md#symptoms
+  - interval: 1m
+    input_series:
       - {series: 'pier_blobs_damaged_total{job="bad", instance="a"}', values: '0 0 1x5'}
       - {series: 'pier_blobs_damaged_total{job="good", instance="b"}', values: '3x7'}
     alert_rule_test:
