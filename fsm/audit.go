@@ -223,7 +223,7 @@ func (s *State) ScanAuditRecords(scan Scan, visit func(uint64, AuditRecord) bool
 }
 
 // ScanUnauditedEvents is like ScanAuditRecords, and returns the same errors, but visits the events that no Audited
-// command has caused.
+// command has caused. It leaves out new findings, because the push of their report has an event of its own.
 func (s *State) ScanUnauditedEvents(scan Scan, visit func(Event) bool) (uint64, error) {
 	return query(s, func(tx *bolt.Tx) (uint64, error) {
 		marks := tx.Bucket(tableAudit).Cursor()
@@ -239,7 +239,7 @@ func (s *State) ScanUnauditedEvents(scan Scan, visit func(Event) bool) (uint64, 
 			if err != nil {
 				return false, err
 			}
-			return visit(event), nil
+			return event.Type == EventVulnerable || visit(event), nil
 		})
 
 		return readNumber(tx, keyLastEvent), err

@@ -32,14 +32,19 @@ const (
 	EventRepoDeleted  = "repository.deleted"
 	EventRepoRenamed  = "repository.renamed"
 	EventRepoRestored = "repository.restored"
+
+	// EventVulnerable means that a pushed scan report has findings that are new for its image, or have become more
+	// severe. It directly precedes the report's EventAttached.
+	EventVulnerable = "image.vulnerable"
 )
 
 // EventTypes lists all types of events. The state stores a type as its index in this list, so add new types at the end.
 var EventTypes = []string{
-	EventPushed, EventTagDeleted, EventAttached, EventRepoDeleted, EventRepoRenamed, EventRepoRestored,
+	EventPushed, EventTagDeleted, EventAttached, EventRepoDeleted, EventRepoRenamed, EventRepoRestored, EventVulnerable,
 }
 
-// Event reports a change to a tag or a repository. Fields that don't apply to the event's type are empty.
+// Event reports a change to a tag or a repository, or new findings. Fields that don't apply to the event's type are
+// empty.
 type Event struct {
 	// Sequence numbers the events from 1. An event has the same number on all nodes.
 	Sequence uint64
@@ -58,6 +63,8 @@ type Event struct {
 	ArtifactType string
 	// Restored is true if a tag or an attachment wasn't pushed, but came back from the trash.
 	Restored bool
+	// Findings is set for EventVulnerable.
+	Findings *NewFindings
 }
 
 // restoredFlag is the bit of eventRecord.Type that stores Event.Restored, which predates optional fields.
@@ -85,10 +92,11 @@ type eventRecord struct {
 	Digest, Previous, Subject hash
 	MediaType, ArtifactType   string
 	Size                      int64
+	Findings                  *NewFindings `level:"5"`
 }
 
 func (e eventRecord) public(sequence uint64) Event {
-	return Event{
+	event := Event{
 		Sequence:     sequence,
 		Type:         EventTypes[e.Type&^restoredFlag],
 		Restored:     e.Type&restoredFlag != 0,
@@ -103,7 +111,14 @@ func (e eventRecord) public(sequence uint64) Event {
 		Size:         e.Size,
 		Subject:      e.Subject.digest(),
 		ArtifactType: e.ArtifactType,
+		Findings:     e.Findings,
 	}
+
+	if e.Findings != nil {
+		event.Tag = e.Findings.Tag
+		event.Digest = e.Findings.Image
+	}
+	return event
 }
 
 func decodeEvent(sequence uint64, data []byte) (Event, error) {
@@ -249,7 +264,7 @@ func (s *State) EventPrefix(ctx context.Context) (string, error) {
 type EventFilter struct {
 	// Repositories holds repository patterns, such as team/**.
 	Repositories []string `json:"repositories,omitempty"`
-	// Tags holds tag patterns, such as v*. They don't apply to pushed attachments, or to events without a tag.
+	// Tags holds tag patterns, such as v*. They don't apply to pushed attachments, or to whole repositories.
 	Tags  []string `json:"tags,omitempty"`
 	Types []string `json:"types,omitempty"`
 }
@@ -306,8 +321,19 @@ func (f EventFilter) Matches(e Event) bool {
 		return false
 	}
 
+	return len(f.Tags) == 0 || f.matchesTags(e)
+}
+
+func (f EventFilter) matchesTags(e Event) bool {
+	matches := func(tag oci.Tag) bool { return pattern.MatchTag(string(tag), f.Tags...) }
+
+	// A tag that the event had no room for might match.
+	if e.Findings != nil {
+		return e.Findings.MoreTags || slices.ContainsFunc(e.Findings.Tags, matches)
+	}
+
 	hasImageTag := e.Tag != "" && e.Type != EventAttached
-	return len(f.Tags) == 0 || !hasImageTag || pattern.MatchTag(string(e.Tag), f.Tags...)
+	return !hasImageTag || matches(e.Tag)
 }
 
 // PausedByRestore is the body of the KindPaused document of a webhook that was active until a backup was restored.

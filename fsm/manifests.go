@@ -85,6 +85,8 @@ type PutManifest struct {
 	// treated as now. An existing tag's push time never moves backwards. Otherwise a caller with only the push
 	// permission could make a retention policy delete the tag.
 	Pushed uint64
+	// Findings is set if the manifest holds a scan report with new findings. It is recorded as an EventVulnerable.
+	Findings *NewFindings `level:"5"`
 }
 
 // Condition is a precondition for changing a tag. The zero value allows every change.
@@ -138,6 +140,10 @@ func (cmd PutManifest) store(c *change, o storeOptions) (PutManifestResult, erro
 
 	// A push turns a mirrored repository into an ordinary one. CopyManifest sets the upstream again afterwards.
 	c.repo(repo).Upstream = ""
+
+	if cmd.Findings != nil {
+		c.addEvent(EventVulnerable, eventRecord{Repo: cmd.Repo, Findings: cmd.Findings})
+	}
 
 	mayBeSparse := policy.SparseIndexes && len(parsed.Manifests) > 0
 	c.putManifest(repo, h, parsed, cmd.Body, o.mirrored || mayBeSparse)

@@ -296,6 +296,10 @@ func (h *fullHistory) importImage() {
 	h.send(link)
 	if h.level >= 5 {
 		h.sendSome(ImportManifest{Put: put, Cause: one(h.history, Replaced, TagDeleted), FormerTag: "t"})
+
+		report := put
+		report.Findings = &NewFindings{Image: put.Digest, New: SeverityCounts{1}, Worst: []Finding{{ID: "CVE-1"}}}
+		h.sendSome(report)
 	}
 	h.send(ImportManifest{Put: put, Keep: h.oneIn(2)})
 	h.sendSome(ImportManifest{Put: h.newIndex(h.tags(), put, absent), Sparse: h.oneIn(2), Keep: h.oneIn(2)})

@@ -105,20 +105,20 @@ func (b *Blobs) link(ctx context.Context, caller propose.Caller, cmd fsm.LinkBlo
 
 // attach is the part of Put for an attachment in a mirrored repository, and for the result of a scan.
 func (m *Manifests) attach(
-	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed,
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed, isCopy bool,
 ) (fsm.PutManifestResult, error) {
 	// The subject, the blobs and the attachments to replace may all have been pushed through other nodes.
 	if err := m.log.WaitLatest(ctx, caller); err != nil {
 		return fsm.PutManifestResult{}, err
 	}
 
-	ctx = inspect.WithBudget(ctx)
-	manifest, err := m.checkAttachable(ctx, caller, cmd, parsed)
+	admitting := inspect.WithBudget(ctx)
+	manifest, err := m.checkAttachable(admitting, caller, cmd, parsed)
 	if err != nil {
 		return fsm.PutManifestResult{}, err
 	}
 
-	admitted, err := m.scans.admitResult(ctx, caller, cmd, manifest)
+	admitted, err := m.scans.admitResult(admitting, caller, cmd, manifest)
 	if err != nil {
 		return fsm.PutManifestResult{}, err
 	}
@@ -129,7 +129,7 @@ func (m *Manifests) attach(
 	}
 	defer release()
 
-	return m.replicateAndStore(ctx, caller, cmd, parsed, false, func(put fsm.PutManifest) fsm.Command {
+	return m.replicateAndStore(ctx, caller, cmd, parsed, isCopy, func(put fsm.PutManifest) fsm.Command {
 		admitted.Attach.Put = put
 		if !caller.PushesResults(cmd.Repo) || m.state.Level() < fsm.LevelOf(fsm.AttachResult{}) {
 			return admitted.Attach

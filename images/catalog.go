@@ -270,7 +270,7 @@ func RevealsOldDigest(state *fsm.State, e fsm.Event) bool {
 		return false
 	case e.Subject != "" && !state.IsTagged(e.Repo, e.Subject):
 		return true
-	case e.Tag == "":
+	case e.Tag == "" && e.Type != fsm.EventVulnerable:
 		// The event is about a referrer, which has no tag and is visible for as long as it exists.
 		_, err := state.StatManifest(e.Repo, e.Digest)
 		return err != nil

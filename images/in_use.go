@@ -339,6 +339,14 @@ func (u Usage) Of(repo oci.Repo, tag oci.Tag, d digest.Digest) []*InUseList {
 	return lists
 }
 
+// names reports whether a list names the image d itself, or a tag that last pointed at it. Unlike Of, it doesn't count
+// an index merely because one of its platforms is in use.
+func (u Usage) names(repo oci.Repo, d digest.Digest) bool {
+	image := Reference{Repo: repo, Digest: d}
+	hasDigest := func(list *InUseList) bool { return slices.Contains(list.Digests[repo], d) }
+	return len(u.tagged[image]) > 0 || slices.ContainsFunc(u.listed[image], hasDigest)
+}
+
 // Untagged returns the manifests that are in use but not reachable from any tag, sorted by digest. It fails only if the
 // state can't be read.
 func (u Usage) Untagged(state *fsm.State, repo oci.Repo) ([]Reference, error) {

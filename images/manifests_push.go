@@ -128,7 +128,7 @@ func (m *Manifests) Put(
 
 	if m.gate.onlyAttaches(caller, cmd.Repo) {
 		if parsed.Subject != "" && len(cmd.Tags) == 0 && !push.Keep {
-			return m.attach(ctx, caller, cmd, parsed)
+			return m.attach(ctx, caller, cmd, parsed, isCopy)
 		}
 
 		// The Gate would refuse the manifest too, but only after its blobs have been looked up and replicated.
@@ -250,7 +250,7 @@ func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
 // and both steps are repeated once. wrap turns cmd into the command to propose.
 //
 // isCopy accepts an index that is too large for a check of its layers. An import or a restore can't split its index,
-// and has just pushed the platforms.
+// and has just pushed the platforms. The findings in a copied report aren't announced, because they are no news.
 func (m *Manifests) replicateAndStore(
 	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed, isCopy bool,
 	wrap func(fsm.PutManifest) fsm.Command,
@@ -276,6 +276,13 @@ func (m *Manifests) replicateAndStore(
 
 		for blobs := range slices.Chunk(m.blobsToCount(ctx, cmd, found.Blobs, ofPlatforms), blobsPerCount) {
 			if err := m.waitForReplicas(ctx, caller, blobs); err != nil {
+				return fsm.PutManifestResult{}, err
+			}
+		}
+
+		if !isCopy {
+			cmd.Findings, err = m.scans.newFindings(ctx, caller, cmd, parsed)
+			if err != nil {
 				return fsm.PutManifestResult{}, err
 			}
 		}

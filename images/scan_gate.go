@@ -20,7 +20,7 @@ import (
 const (
 	// gateTimeout limits the wait for the documents of one image.
 	gateTimeout = 30 * time.Second
-	// maxNamedFindings is how many findings a refusal names.
+	// maxNamedFindings is how many findings a refusal or an event names.
 	maxNamedFindings = 5
 )
 

@@ -214,7 +214,7 @@ func (s *Scans) checkResult(ctx context.Context, repo oci.Repo, manifest inspect
 	document, err := s.reports.Read(ctx, repo, layer)
 	switch {
 	case errors.Is(err, report.ErrPending):
-		return &model.UnavailableError{Reason: "the attached document can't be read right now; try again", Err: err}
+		return documentUnavailable(err)
 	case err != nil:
 		return refuseResult("its document can't be read (" + err.Error() + ")")
 	case !isScanOutput(document):
@@ -236,6 +236,10 @@ func hasSigstoreAnnotations(manifest inspect.Manifest) bool {
 		}
 	}
 	return false
+}
+
+func documentUnavailable(cause error) error {
+	return &model.UnavailableError{Reason: "the attached document can't be read right now; try again", Err: cause}
 }
 
 func refuseResult(reason string) error {

@@ -305,7 +305,7 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 		isInUse := len(p.usage.Of(target.Repo, "", d)) > 0
 		target.InUse = target.InUse || isInUse
 
-		tags, err := p.selectedTags(target.Repo, d)
+		tags, err := p.scans.imageTags(target.Repo, d, p.query.TagPattern, maxTargetTags)
 		if err != nil {
 			return err
 		}
@@ -327,19 +327,19 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 	return nil
 }
 
-// selectedTags returns tags of a manifest that match the query's pattern, and that aren't those of an attachment. It
-// leaves out those that would reveal the digest of an untagged image, and returns nothing only if there is none.
-func (p *TargetPage) selectedTags(repo oci.Repo, d digest.Digest) ([]oci.Tag, error) {
-	state := p.scans.state
+// imageTags returns tags of a manifest that match a pattern, which may be empty, and that aren't those of an
+// attachment. It leaves out those that would reveal the digest of an untagged image. It returns fewer than wanted only
+// if there are no more.
+func (s *Scans) imageTags(repo oci.Repo, d digest.Digest, tagPattern string, wanted int) ([]oci.Tag, error) {
 	isExcluded := func(tag oci.Tag) bool {
-		isOther := p.query.TagPattern != "" && !pattern.MatchTag(string(tag), p.query.TagPattern)
-		return isOther || inspect.IsAttachmentTag(tag) || state.NamesUntagged(repo, tag)
+		isOther := tagPattern != "" && !pattern.MatchTag(string(tag), tagPattern)
+		return isOther || inspect.IsAttachmentTag(tag) || s.state.NamesUntagged(repo, tag)
 	}
 
 	// An image can have thousands of tags, and the first few are usually enough.
-	tags, err := state.TagsOf(repo, d, maxTargetTags)
-	if err == nil && len(tags) == maxTargetTags && slices.ContainsFunc(tags, isExcluded) {
-		tags, err = state.TagsOf(repo, d, math.MaxInt)
+	tags, err := s.state.TagsOf(repo, d, wanted)
+	if err == nil && len(tags) == wanted && slices.ContainsFunc(tags, isExcluded) {
+		tags, err = s.state.TagsOf(repo, d, math.MaxInt)
 	}
 	return slices.DeleteFunc(tags, isExcluded), err
 }

@@ -135,7 +135,7 @@ func (es events) open(ctx context.Context, s *httpguard.Session, in client.Event
 	filter := fsm.EventFilter{
 		Repositories: strings.Fields(in.Repositories),
 		Tags:         strings.Fields(in.Tags),
-		Types:        webhook.ExpandEventTypes(strings.Fields(in.Types)),
+		Types:        webhook.ExpandEventTypes(strings.Fields(in.Types), fsm.EventTypes),
 	}
 	if err := filter.Check(); err != nil {
 		return nil, invalid(err)
@@ -207,6 +207,28 @@ func clientEvent(id string, e fsm.Event) client.Event {
 		Subject:      string(e.Subject),
 		ArtifactType: e.ArtifactType,
 		Restored:     e.Restored,
+		Findings:     clientFindings(e.Findings),
+	}
+}
+
+func clientFindings(f *fsm.NewFindings) *client.NewFindings {
+	if f == nil {
+		return nil
+	}
+
+	return &client.NewFindings{
+		Severity:  f.New.Worst(),
+		New:       f.New.ByName(),
+		Total:     f.Total.ByName(),
+		Worst:     convertAll(f.Worst, func(finding fsm.Finding) client.NewFinding { return client.NewFinding(finding) }),
+		Tags:      toStrings(f.Tags),
+		MoreTags:  f.MoreTags,
+		Platform:  f.Platform,
+		InUse:     f.Places,
+		MoreInUse: f.MorePlaces,
+		FirstScan: f.IsFirstScan,
+		Scanner:   f.Tool,
+		Report:    f.Report.String(),
 	}
 }
 
@@ -223,6 +245,13 @@ func (r *eventReader) redact(e fsm.Event) (_ fsm.Event, visible bool) {
 	e, visible = e.Restrict(r.caller.MayPull)
 	if e.Repo == "" {
 		return e, visible // A rename is still shown if the caller may see the new name.
+	}
+
+	if e.Findings != nil && !r.caller.SeesInUse() {
+		findings := *e.Findings
+		findings.Places = nil
+		findings.MorePlaces = false
+		e.Findings = &findings
 	}
 
 	if r.caller.MayPush(e.Repo) {

@@ -31,6 +31,9 @@ var enumerations = map[string][]string{
 	"ImageAttachment.Kind":      strings.Fields("Signature Attestation SBOM Report Other"),
 	"ImageFindings.Verdict":     verdicts,
 	"Match.Severity":            fsm.Severities,
+	"NewFinding.Previous":       fsm.Severities,
+	"NewFinding.Severity":       fsm.Severities,
+	"NewFindings.Severity":      fsm.Severities,
 	"NodeStatus.Role":           strings.Fields("leader voter nonvoter"),
 	"NodeStatus.State":          strings.Fields("alive suspect dead left"),
 	"PersonalToken.State":       {client.StateActive, client.StateExpiring, client.StateExpired},
@@ -46,8 +49,10 @@ var enumerations = map[string][]string{
 	"Tag.Attached":              strings.Fields("signature attestation sbom report referrers scan-failed"),
 	"WebhookDelivery.Type":      client.EventTypes,
 	"WebhookRequest.Format":     webhookFormats,
+	"WebhookRequest.Severity":   append([]string{""}, fsm.Severities...),
 	"WebhookRequest.Types":      append(slices.Clone(client.EventTypes), "all"),
 	"WebhookSpec.Format":        webhookFormats,
+	"WebhookSpec.Severity":      fsm.Severities,
 	"WebhookSpec.Types":         client.EventTypes,
 }
 

@@ -10,14 +10,15 @@ import (
 	"time"
 )
 
-// Event records a change to a tag or a repository. Fields that don't apply to the event's type are omitted.
+// Event records a change to a tag or a repository, or new findings in an image. Fields that don't apply to the event's
+// type are omitted.
 type Event struct {
 	// ID identifies the event. It is also the cursor for reading the events that follow.
 	ID string `json:"id"`
 	// Sequence is the event's position in the cluster's event log.
 	Sequence uint64 `json:"sequence"`
-	// Type is `image.pushed`, `tag.deleted`, `attachment.pushed`, `repository.deleted`, `repository.renamed` or
-	// `repository.restored`.
+	// Type is `image.pushed`, `tag.deleted`, `attachment.pushed`, `repository.deleted`, `repository.renamed`,
+	// `repository.restored` or `image.vulnerable`.
 	Type string `json:"type"`
 	// Time is when the change was made.
 	Time time.Time `json:"time"`
@@ -27,9 +28,9 @@ type Event struct {
 	Repository string `json:"repository,omitempty"`
 	// To is the repository's name after a rename or a restore.
 	To string `json:"to,omitempty"`
-	// Tag is the tag that was pushed or deleted.
+	// Tag is the tag that was pushed or deleted, or a tag of the vulnerable image.
 	Tag string `json:"tag,omitempty"`
-	// Digest is the digest of the pushed manifest.
+	// Digest is the digest of the pushed manifest, or of the vulnerable image.
 	Digest string `json:"digest,omitempty"`
 	// Previous is the digest that the tag pointed at before the change. It is shown only to callers that may push.
 	Previous string `json:"previous,omitempty"`
@@ -43,12 +44,64 @@ type Event struct {
 	ArtifactType string `json:"artifact_type,omitempty"`
 	// Restored is true if the tag or attachment wasn't pushed, but came back from the trash.
 	Restored bool `json:"restored,omitempty"`
+	// Findings says what is new in a vulnerable image.
+	Findings *NewFindings `json:"findings,omitempty"`
+}
+
+// NewFindings describes the findings of a scan report that are new for an image, or have become more severe. Dismissed
+// findings are left out.
+type NewFindings struct {
+	// Severity is the highest severity among the new findings.
+	Severity string `json:"severity"`
+	// New counts the new findings by severity.
+	New map[string]int `json:"new"`
+	// Total counts all findings of the report by severity.
+	Total map[string]int `json:"total"`
+	// Worst lists up to five of the new findings, the most severe first.
+	Worst []NewFinding `json:"worst"`
+	// Tags lists up to ten tags of the image, and of other images that contain the scanned platform.
+	Tags []string `json:"tags,omitempty"`
+	// MoreTags is true if there are further tags.
+	MoreTags bool `json:"more_tags,omitempty"`
+	// Platform is the scanned platform of a multi-platform image, such as `linux/arm64`.
+	Platform string `json:"platform,omitempty"`
+	// InUse names up to ten in-use lists that reported one of these images at the time of the scan. It is shown
+	// only to callers that have logged in.
+	InUse []string `json:"in_use,omitempty"`
+	// MoreInUse is true if there are further lists.
+	MoreInUse bool `json:"more_in_use,omitempty"`
+	// FirstScan is true if the image had no successful scan before, so that all its findings are new.
+	FirstScan bool `json:"first_scan,omitempty"`
+	// Scanner is the name of the tool that wrote the report.
+	Scanner string `json:"scanner,omitempty"`
+	// Report is the digest of the report's manifest.
+	Report string `json:"report"`
+}
+
+// NewFinding is a vulnerability in a package. Its texts are truncated after 80 bytes.
+type NewFinding struct {
+	// ID identifies the vulnerability, such as `CVE-2026-1234`.
+	ID string `json:"id"`
+	// Severity is how the report rates the finding.
+	Severity string `json:"severity"`
+	// Previous is how earlier reports rated the finding. It is omitted if they lacked the finding.
+	Previous string `json:"previous_severity,omitempty"`
+	// Package is the name of the affected package.
+	Package string `json:"package,omitempty"`
+	// Version is the installed version of the package.
+	Version string `json:"version,omitempty"`
+	// Fixed lists the versions that fix the vulnerability, if any are known.
+	Fixed string `json:"fixed,omitempty"`
 }
 
 // EventTypes lists the possible values of Event.Type.
 var EventTypes = []string{
 	"image.pushed", "tag.deleted", "attachment.pushed", "repository.deleted", "repository.renamed", "repository.restored",
+	EventVulnerable,
 }
+
+// EventVulnerable is the type of the events that announce new findings.
+const EventVulnerable = "image.vulnerable"
 
 // CursorNow is a value for EventsRequest.After that skips all past events.
 const CursorNow = "now"

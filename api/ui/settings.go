@@ -48,7 +48,11 @@ func splitList(text string, syntax client.Syntax) (entries []string) {
 func formValues(namespace string, settings []client.Setting) map[string]string {
 	values := map[string]string{"namespace": namespace}
 	for _, s := range settings {
-		if !s.IsSecret() {
+		// Any text would check a checkbox.
+		value, _ := s.Get()
+		isSwitchedOff := value == false
+
+		if !s.IsSecret() && !isSwitchedOff {
 			values[s.Name] = strings.Join(s.Entries(), " ")
 		}
 	}

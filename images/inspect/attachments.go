@@ -126,7 +126,19 @@ var knownArtifacts = []struct{ keyword, kind, format string }{
 	{"sig", "Signature", ""},
 }
 
-func describeReferrer(referrer oci.Descriptor) Attachment {
+// DescribeTagged describes the manifest d as the attachment that a tag such as sha256-….att makes of it.
+func DescribeTagged(tag oci.Tag, d digest.Digest) Attachment {
+	attachment := describeInRole(rolesBySuffix[path.Ext(string(tag))], d)
+	attachment.Subject, _ = fsm.SubjectOfTag(tag)
+	return attachment
+}
+
+func describeInRole(role TagRole, d digest.Digest) Attachment {
+	return Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: d, Role: role}
+}
+
+// DescribeReferrer describes a referrer as an attachment, apart from its subject.
+func DescribeReferrer(referrer oci.Descriptor) Attachment {
 	artifactType := shortType(referrer.ArtifactType)
 	predicateType := shortType(referrer.Annotations["dev.sigstore.bundle.predicateType"])
 

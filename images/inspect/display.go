@@ -135,7 +135,7 @@ func (v Display) AttachedTo(tag oci.Tag, d digest.Digest) (subject digest.Digest
 	}
 
 	referrer := oci.Descriptor{ArtifactType: manifest.Type(""), Annotations: manifest.Annotations}
-	return manifest.Subject.Digest, describeReferrer(referrer).Kind
+	return manifest.Subject.Digest, DescribeReferrer(referrer).Kind
 }
 
 // LooksAttached recognizes an attachment that names no subject, and that has lost the tag or the index that tied it to

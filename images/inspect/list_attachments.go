@@ -150,7 +150,7 @@ func (l *listing) visitAttachedTo(subject digest.Digest, visit func(Attachment) 
 	l.subjects[subject] = true
 
 	for role, target := range l.attachmentTags(subject) {
-		if role != RoleReferrers && !visit(Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: target, Role: role}) {
+		if role != RoleReferrers && !visit(describeInRole(role, target)) {
 			return
 		}
 	}
@@ -160,7 +160,7 @@ func (l *listing) visitAttachedTo(subject digest.Digest, visit func(Attachment) 
 	}
 
 	err := l.Referrers(subject, fsm.ReferrerQuery{SkipBuilds: true}, func(referrer oci.Descriptor) bool {
-		return visit(describeReferrer(referrer))
+		return visit(DescribeReferrer(referrer))
 	})
 	l.note(err)
 }

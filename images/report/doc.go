@@ -3,7 +3,7 @@
 //
 // Start with Parse and ParseChart, which turn a document into a Report without any I/O. A Reader finds the documents of
 // an image in the state, and caches the parsed results. A Search looks for a package or a vulnerability in the
-// documents of many images.
+// documents of many images, and a Comparison finds what is new in a scan that is being pushed.
 //
 // Invariants:
 //   - Anyone who may push can attach a document, so its size, its number of entries and each string in it are limited.

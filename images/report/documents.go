@@ -123,16 +123,20 @@ func mayHoldDocuments(a inspect.Attachment) bool {
 
 // read fills s.found.
 func (s *subject) read(ctx context.Context) {
-	candidates := s.selectCandidates(ctx)
-	for _, c := range candidates {
-		if !slices.ContainsFunc(candidates, c.isReplacedBy) {
-			s.readLayer(ctx, c.attachment, c.layer)
-		}
-	}
+	s.readCurrent(ctx, s.selectCandidates(ctx))
 
 	for _, failure := range s.failures {
 		if !s.isSuperseded(failure) {
 			s.found.addFailure(failure)
+		}
+	}
+}
+
+// readCurrent adds the documents of the candidates that no other candidate replaces.
+func (s *subject) readCurrent(ctx context.Context, candidates []candidate) {
+	for _, c := range candidates {
+		if !slices.ContainsFunc(candidates, c.isReplacedBy) {
+			s.readLayer(ctx, c.attachment, c.layer)
 		}
 	}
 }

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"pier/fsm"
 )
 
 // MaxDeliveries is the number of recent deliveries that a node remembers for each webhook.
@@ -47,8 +45,8 @@ func newDeliveryLog() *deliveryLog {
 	return &deliveryLog{since: time.Now().UTC(), byEpoch: map[string][]Delivery{}}
 }
 
-// add records an attempt. The event must already be restricted to what the webhook may see.
-func (l *deliveryLog) add(hook Webhook, event fsm.Event, result Result) {
+// add records an attempt. The message must already be restricted to what the webhook may see.
+func (l *deliveryLog) add(hook Webhook, m message, result Result) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -59,9 +57,9 @@ func (l *deliveryLog) add(hook Webhook, event fsm.Event, result Result) {
 
 	l.byEpoch[hook.Epoch] = append(earlier, Delivery{
 		Time:     time.Now().UTC(),
-		Sequence: event.Sequence,
-		Type:     event.Type,
-		Subject:  nameOf(event),
+		Sequence: m.Sequence,
+		Type:     m.Type,
+		Subject:  m.subject(),
 		Status:   result.Status,
 		Failure:  result.Failure,
 		Took:     result.Took,

@@ -2,7 +2,8 @@
 //
 // Events form a numbered list in the replicated state, and each webhook has a Position in that list. The leader sends
 // one request at a time for each webhook, and saves the positions about once a second. Start with Sender.Run for
-// delivery, and with Webhooks for adding and changing webhooks.
+// delivery, and with Webhooks for adding and changing webhooks. chat.go explains how events about new findings share a
+// chat message.
 //
 // Invariants:
 //   - A position advances past a stored event that the webhook selects only after the receiver has accepted it, or has

@@ -17,28 +17,68 @@ import (
 // These are the formats in which a webhook can send events.
 const (
 	FormatCloudEvents = "cloudevents" // CloudEvents 1.0, in the structured mode
-	FormatHarbor      = "harbor"      // Harbor's PUSH_ARTIFACT, which Argo CD, Flux, Kargo and Keel read
-	FormatSlack       = "slack"       // a one-line chat message for Slack or Mattermost
+	FormatHarbor      = "harbor"      // Harbor's PUSH_ARTIFACT and SCANNING_COMPLETED, which many tools read
+	FormatSlack       = "slack"       // a chat message for Slack or Mattermost
 )
 
 // Formats lists the valid values of Webhook.Format.
 var Formats = []string{FormatCloudEvents, FormatHarbor, FormatSlack}
 
-// body encodes an event in the webhook's format, and returns the media type and the body for the request.
-func (w Webhook) body(id string, e fsm.Event) (mediaType string, body []byte) {
-	_, host, _ := strings.Cut(w.Registry, "://")
+// object is a JSON object.
+type object = map[string]any
+
+// message is what one request announces: an event or, in a chat, the events about new findings that end with it.
+type message struct {
+	fsm.Event
+	roundup *roundup // nil if the event stands alone
+}
+
+func (m message) countEvents() uint64 {
+	if m.roundup == nil {
+		return 1
+	}
+	return m.roundup.events
+}
+
+// subject names what the message is about.
+func (m message) subject() string {
+	if m.roundup != nil && len(m.roundup.images) > 1 {
+		return fmt.Sprintf("%d images", len(m.roundup.images))
+	}
+	return nameOf(m.Event)
+}
+
+// chatText returns the message for a chat. registry is the URL of this registry.
+func (m message) chatText(registry string) string {
+	switch {
+	case m.roundup != nil:
+		return m.roundup.text(registry)
+	case m.Findings != nil:
+		return listedImage{Event: m.Event, platforms: []string{m.Findings.Platform}}.text(registry)
+	}
+	return sentence(hostOf(registry), m.Event)
+}
+
+// hostOf returns the part of the registry's URL with which image names begin.
+func hostOf(registry string) string {
+	_, host, _ := strings.Cut(registry, "://")
+	return host
+}
+
+// body encodes a message in the webhook's format, and returns the media type and the body for the request.
+func (w Webhook) body(id string, m message) (mediaType string, body []byte) {
 	mediaType = "application/json"
 
 	var content any
 	switch w.Format {
 	case FormatHarbor:
-		content = harborEvent(host, e)
+		content = harborEvent(w.Registry, m.Event)
 	case FormatSlack:
 		escape := strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;")
-		content = map[string]string{"text": escape.Replace(sentence(host, e))}
+		content = object{"text": escape.Replace(m.chatText(w.Registry))}
 	default:
 		mediaType = "application/cloudevents+json"
-		content = cloudEvent(w.Registry, id, e)
+		content = cloudEvent(w.Registry, id, m.Event)
 	}
 
 	body, _ = json.Marshal(content) // Encoding these strings, numbers and times can't fail.
@@ -71,6 +111,7 @@ func cloudEvent(source, id string, e fsm.Event) any {
 		ArtifactType string        `json:"artifact_type,omitempty"`
 		By           string        `json:"by,omitempty"`
 		Restored     bool          `json:"restored,omitempty"`
+		Findings     *findingsData `json:"findings,omitempty"`
 	}
 
 	type envelope struct {
@@ -103,31 +144,35 @@ func cloudEvent(source, id string, e fsm.Event) any {
 			ArtifactType: e.ArtifactType,
 			Restored:     e.Restored,
 			By:           e.By,
+			Findings:     findingsOf(source, e),
 		},
 	}
 }
 
 // harborEvent returns the payload for FormatHarbor. The first component of a nested repository name is its namespace.
-func harborEvent(host string, e fsm.Event) any {
-	type object = map[string]any
-
+func harborEvent(registry string, e fsm.Event) any {
 	namespace, name, nested := strings.Cut(string(e.Repo), "/")
 	if !nested {
 		namespace = ""
 		name = string(e.Repo)
 	}
 
-	payload := object{
-		"type":     "PUSH_ARTIFACT",
-		"occur_at": e.Time.Unix(),
-		"operator": e.By,
-		"event_data": object{
-			"resources":  []object{{"digest": e.Digest, "tag": e.Tag, "resource_url": path.Join(host, nameOf(e))}},
-			"repository": object{"name": name, "namespace": namespace, "repo_full_name": e.Repo},
-		},
+	resource := object{"digest": e.Digest, "tag": e.Tag, "resource_url": path.Join(hostOf(registry), nameOf(e))}
+	data := object{
+		"resources":  []object{resource},
+		"repository": object{"name": name, "namespace": namespace, "repo_full_name": e.Repo},
 	}
+
+	payload := object{"type": "PUSH_ARTIFACT", "occur_at": e.Time.Unix(), "operator": e.By, "event_data": data}
 	if e.Restored {
 		payload["restored"] = true
+	}
+
+	if e.Findings != nil {
+		payload["type"] = "SCANNING_COMPLETED"
+		payload["findings"] = findingsOf(registry, e)
+		data["scan"] = object{"scan_type": "vulnerability"}
+		resource["scan_overview"] = harborScanOverview(e)
 	}
 
 	return payload

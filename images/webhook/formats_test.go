@@ -28,15 +28,27 @@ func TestPayloadFormatsMatchGoldenFiles(t *testing.T) {
 		{Type: fsm.EventRepoDeleted},
 		{Type: fsm.EventRepoRenamed, To: "shop/app"},
 		{Type: fsm.EventRepoRestored, To: "team/old"},
+		{Type: fsm.EventVulnerable, Tag: "1.2", Digest: two, Findings: &fsm.NewFindings{
+			Tags: []oci.Tag{"1.2", "latest"}, Places: []string{"prod-eu", "prod-us"}, Platform: "linux/arm64",
+			Report: one, Tool: "grype", New: fsm.SeverityCounts{1, 1}, Total: fsm.SeverityCounts{1, 3, 7}, Fixable: 4,
+			Worst: []fsm.Finding{
+				{ID: "CVE-2026-1234", Severity: "critical", Package: "openssl", Version: "3.0.1", Fixed: "3.0.2"},
+				{ID: "CVE-2026-99", Severity: "high", Previous: "medium", Package: "`@here <!channel>", Version: "1"},
+			},
+		}},
 	}
 
-	for format, n := range map[string]int{FormatCloudEvents: len(events), FormatHarbor: 1, FormatSlack: len(events)} {
+	for _, format := range Formats {
 		w := Webhook{Format: format, Registry: "https://registry.lan:5000", Secret: "whsec_c2VjcmV0"}
 		var got strings.Builder
-		for i, e := range events[:n] {
+		for i, e := range events {
+			if format == FormatHarbor && e.Type != fsm.EventPushed && e.Type != fsm.EventVulnerable {
+				continue
+			}
+
 			e.Sequence, e.Repo, e.By, e.Time = uint64(1042+i), "team/app", "ci", time.Unix(1798279200, 0)
 			id := fmt.Sprint("64c09ade-", e.Sequence)
-			mediaType, body := w.body(id, e)
+			mediaType, body := w.body(id, message{Event: e})
 			if i == 0 {
 				_ = newReceiver(w, Config{Version: "1"}).header(id, mediaType, body, e.Time).Write(&got)
 			}
@@ -79,14 +91,14 @@ func TestCheckRejectsInvalidWebhooksWithoutRevealingSecrets(t *testing.T) {
 		"metadata":        func(w *Webhook) { w.URL = "http://169.254.169.254/hunter2" },
 		"not a receiver":  func(w *Webhook) { w.URL = "http://[::]/hunter2" },
 		"format: ":        func(w *Webhook) { w.Format = "xml" },
-		"only pushes":     func(w *Webhook) { w.Format, w.Types = FormatHarbor, fsm.EventTypes },
+		"sends only":      func(w *Webhook) { w.Format, w.Types = FormatHarbor, fsm.EventTypes },
 		"registry: ":      func(w *Webhook) { w.Registry = "https://r.lan/path" },
 		"one line":        func(w *Webhook) { w.Secret = "hunter2\nx" },
 		"headers: ":       func(w *Webhook) { w.Headers = map[string]string{"a b": "hunter2"} },
 		"not an event":    func(w *Webhook) { w.Types = []string{"push"} },
 		"a whole segment": func(w *Webhook) { w.Repositories = []string{"a**/x"} },
 	} {
-		w := NewWebhook("argo")
+		w := NewWebhook("argo").WithDefaults("", nil)
 		if w.URL, w.Registry = "https://argocd.lan/hunter2", "https://r.lan"; w.Check() != nil {
 			t.Fatalf("Check of a valid webhook = %v, want no error", w.Check())
 		}

@@ -65,10 +65,15 @@ func (w Webhook) checkHost(state *fsm.State) error {
 }
 
 // selects reports whether an event is sent to the webhook, and returns the event without any repository name that lies
-// outside the webhook's namespace.
+// outside the webhook's namespace, and without the findings that aren't severe enough.
 func (w Webhook) selects(event fsm.Event) (fsm.Event, bool) {
 	event, isVisible := event.Restrict(func(repo oci.Repo) bool { return w.Namespace.Contains(string(repo)) })
-	return event, isVisible && w.Matches(event)
+	isSelected := isVisible && w.Matches(event)
+
+	if isSelected && event.Findings != nil {
+		event.Findings, isSelected = w.selectFindings(*event.Findings)
+	}
+	return event, isSelected
 }
 
 // CompleteAfter returns the position after which no event has been discarded that the webhook would have sent.

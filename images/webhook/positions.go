@@ -17,6 +17,9 @@ type Position struct {
 	Delivered   uint64    `json:"delivered,omitempty"`
 	DeliveredAt time.Time `json:"deliveredAt,omitzero"`
 
+	// HeldUntil is set while the next event waits for others, with which it will share a chat message.
+	HeldUntil time.Time `json:"heldUntil,omitzero"`
+
 	// While delivery is failing, Failure describes the latest error, and FailsSince is the time of the first error.
 	Failure    string    `json:"failure,omitempty"`
 	FailsSince time.Time `json:"failsSince,omitzero"`
@@ -40,9 +43,11 @@ func (p *Position) skipLost(next fsm.Event, completeAfter uint64) {
 	p.After = next.Sequence - 1
 }
 
-// advancePast marks an event as processed, and clears the record of failed attempts to deliver it.
-func (p *Position) advancePast(event fsm.Event) {
-	p.After = event.Sequence
+// advancePast marks the events up to a sequence number as processed, and clears the record of the attempts to deliver
+// them.
+func (p *Position) advancePast(sequence uint64) {
+	p.After = sequence
+	p.HeldUntil = time.Time{}
 	p.Failure = ""
 	p.FailsSince = time.Time{}
 	p.NextTry = time.Time{}

@@ -56,6 +56,8 @@ type receiver struct {
 	http  *http.Client
 	agent string
 	state *fsm.State
+	// memory is used only for a chat.
+	memory chatMemory
 }
 
 // newReceiver returns a client that follows no redirects, and never connects to cloud metadata addresses.
@@ -65,11 +67,11 @@ func newReceiver(hook Webhook, cfg Config) *receiver {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 
-	return &receiver{Webhook: hook, http: client, agent: "pier/" + cfg.Version, state: cfg.State}
+	return &receiver{Webhook: hook, http: client, agent: "pier/" + cfg.Version, state: cfg.State, memory: chatMemory{}}
 }
 
-// send makes one attempt to deliver an event.
-func (r *receiver) send(ctx context.Context, id string, event fsm.Event) Result {
+// send makes one attempt to deliver a message.
+func (r *receiver) send(ctx context.Context, id string, m message) Result {
 	if err := r.checkHost(r.state); err != nil {
 		return Result{Failure: err.Error()}
 	}
@@ -78,7 +80,7 @@ func (r *receiver) send(ctx context.Context, id string, event fsm.Event) Result 
 	defer cancel()
 
 	start := time.Now()
-	mediaType, body := r.body(id, event)
+	mediaType, body := r.body(id, m)
 
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.URL, bytes.NewReader(body))
 	if err != nil {

@@ -240,16 +240,26 @@ func (s *Sender) deliverAll(ctx context.Context, r *receiver, position Position)
 		events, selected, completeAfter := s.readBatch(ctx, r.Webhook, position.After)
 
 		for _, event := range events {
+			if event.Sequence <= position.After {
+				continue // The last chat message has covered the event.
+			}
+
 			position.skipLost(event, completeAfter)
+			through := event.Sequence
 
 			if visible, isSelected := selected[event.Sequence]; isSelected {
-				id := idPrefix + strconv.FormatUint(event.Sequence, 10)
-				if !s.deliver(ctx, r, id, visible, &position) {
+				next := message{Event: visible}
+				if r.Format == FormatSlack && visible.Findings != nil {
+					next, through = s.collect(ctx, r, visible, &position)
+				}
+
+				id := idPrefix + strconv.FormatUint(next.Sequence, 10)
+				if !s.deliver(ctx, r, id, next, &position) {
 					return
 				}
 			}
 
-			position.advancePast(event)
+			position.advancePast(through)
 			s.record(r.Name, position, "")
 		}
 
@@ -288,9 +298,9 @@ func (s *Sender) readBatch(
 	return events, selected, hook.CompleteAfter(stored)
 }
 
-// deliver sends an event, retrying with exponential backoff until the receiver accepts it or has rejected it
+// deliver sends a message, retrying with exponential backoff until the receiver accepts it or has rejected it
 // maxRejections times. It records each outcome in position, and reports false if ctx ends first.
-func (s *Sender) deliver(ctx context.Context, r *receiver, id string, event fsm.Event, position *Position) bool {
+func (s *Sender) deliver(ctx context.Context, r *receiver, id string, m message, position *Position) bool {
 	rejections := 0
 	backoff := minBackoff
 
@@ -299,17 +309,17 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, event fsm.
 			return false
 		}
 
-		result := r.send(ctx, id, event)
+		result := r.send(ctx, id, m)
 		now := time.Now().UTC()
 
 		wasInterrupted := result.Failure != "" && ctx.Err() != nil
 		if wasInterrupted {
 			return false
 		}
-		s.recent.add(r.Webhook, event, result)
+		s.recent.add(r.Webhook, m, result)
 
 		if result.Failure == "" {
-			position.Delivered = event.Sequence
+			position.Delivered = m.Sequence
 			position.DeliveredAt = now
 			s.record(r.Name, *position, "delivered")
 			return true
@@ -321,7 +331,7 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, event fsm.
 		if rejections == maxRejections {
 			s.cfg.Logger.Warn("skipping an event that the webhook's receiver keeps rejecting",
 				"webhook", r.Name, "event", id, "err", result.Failure)
-			position.Skipped++
+			position.Skipped += m.countEvents()
 			position.Rejection = result.Failure
 			s.record(r.Name, *position, "skipped")
 			return true

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/net/http/httpguts"
 
@@ -31,6 +32,12 @@ type Webhook struct {
 	Registry string `json:"registry"`
 	fsm.EventFilter
 
+	// Severity and InUse limit the events about new findings to those of at least that severity, and to the images that
+	// are in use. Subscribed is when the webhook began to want such events.
+	Severity   string    `json:"severity,omitempty"`
+	InUse      bool      `json:"inUse,omitempty"`
+	Subscribed time.Time `json:"subscribed,omitzero"`
+
 	// Namespace is the namespace whose owners manage the webhook, or empty if it belongs to the administrators.
 	Namespace pattern.Namespace `json:"namespace,omitempty"`
 	// SecretMoved is true if Secret was set for another receiver. It may still sign requests, but must not be sent.
@@ -51,17 +58,12 @@ type Webhook struct {
 // secretPrefix marks a secret in the Standard Webhooks format, in which the prefix is followed by the key in base64.
 const secretPrefix = "whsec_"
 
-// NewWebhook returns a webhook that sends push events as CloudEvents, with a random secret.
+// NewWebhook returns a webhook with a random secret. WithDefaults fills in the other settings.
 func NewWebhook(name string) Webhook {
 	key := make([]byte, 24)
 	_, _ = rand.Read(key) // rand.Read never fails.
 
-	return Webhook{
-		Name:        name,
-		Format:      FormatCloudEvents,
-		Secret:      secretPrefix + base64.StdEncoding.EncodeToString(key),
-		EventFilter: fsm.EventFilter{Types: []string{fsm.EventPushed}},
-	}
+	return Webhook{Name: name, Secret: secretPrefix + base64.StdEncoding.EncodeToString(key)}
 }
 
 // startAfter makes delivery start after the event with the given sequence number, regardless of any saved position.
@@ -127,12 +129,18 @@ func (w Webhook) network() egress.Network {
 var validName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
 
 // WithDefaults returns the webhook in the form in which it is stored: empty settings get their defaults, and the other
-// settings are normalized. defaultRegistry is used if the webhook names no registry, and may be empty.
-func (w Webhook) WithDefaults(defaultRegistry string) Webhook {
+// settings are normalized. defaultRegistry is used if the webhook names no registry, and may be empty. allTypes lists
+// the types of events that the cluster records.
+func (w Webhook) WithDefaults(defaultRegistry string, allTypes []string) Webhook {
 	w.Format = cmp.Or(w.Format, FormatCloudEvents)
+	w.Severity = strings.ToLower(w.Severity)
 
-	w.Types = ExpandEventTypes(w.Types)
-	if len(w.Types) == 0 {
+	switch {
+	case len(w.Types) > 0:
+		w.Types = ExpandEventTypes(w.Types, allTypes)
+	case w.filtersFindings():
+		w.Types = []string{fsm.EventVulnerable}
+	default:
 		w.Types = []string{fsm.EventPushed}
 	}
 
@@ -145,10 +153,10 @@ func (w Webhook) WithDefaults(defaultRegistry string) Webhook {
 }
 
 // ExpandEventTypes converts the event types that a user has typed to those of package fsm. A name may have the prefix
-// "pier.", as in CloudEvents, and "all" stands for every type. Unknown names are left for fsm.EventFilter.Check.
-func ExpandEventTypes(names []string) []string {
+// "pier.", as in CloudEvents, and "all" stands for allTypes. Unknown names are left for fsm.EventFilter.Check.
+func ExpandEventTypes(names, allTypes []string) []string {
 	if slices.Contains(names, "all") {
-		return fsm.EventTypes
+		return allTypes
 	}
 
 	var types []string
@@ -171,11 +179,13 @@ func (w Webhook) Check() error {
 		return err
 	}
 
+	isUnknownToHarbor := func(name string) bool { return name != fsm.EventPushed && name != fsm.EventVulnerable }
+
 	switch {
 	case !slices.Contains(Formats, w.Format):
 		return model.InvalidSetting("format", "%.40q is unknown; want one of %s", w.Format, strings.Join(Formats, ", "))
-	case w.Format == FormatHarbor && !slices.Equal(w.Types, []string{fsm.EventPushed}):
-		return model.InvalidSetting("types", "the harbor format sends only pushes; leave out the event types")
+	case w.Format == FormatHarbor && slices.ContainsFunc(w.Types, isUnknownToHarbor):
+		return model.InvalidSetting("types", "the harbor format sends only image.pushed and image.vulnerable")
 	case w.Format == FormatHarbor && w.SecretMoved:
 		return model.Blame("secret",
 			model.InvalidSetting("", "the harbor format sends the secret itself, so a new host needs the secret again"))
@@ -187,7 +197,7 @@ func (w Webhook) Check() error {
 		return &model.SettingError{Err: err}
 	}
 
-	return w.checkNamespace()
+	return cmp.Or(w.checkFindings(), w.checkNamespace())
 }
 
 // checkReceiver checks the settings that say where requests go, and how they are authenticated.

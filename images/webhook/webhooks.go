@@ -121,6 +121,9 @@ func (ws *Webhooks) check(hook Webhook) error {
 	if hook.Registry == "" {
 		return ErrNoRegistry
 	}
+	if hook.WantsFindings() && ws.cfg.State.Level() < fsm.FindingsLevel {
+		return model.ErrNotFinalized
+	}
 	return nil
 }
 
@@ -142,6 +145,9 @@ func (ws *Webhooks) Add(ctx context.Context, caller propose.Caller, team pattern
 	if err := ws.check(hook); err != nil {
 		return err
 	}
+	if err := hook.noteSubscription(ws.cfg.State); err != nil {
+		return err
+	}
 
 	if hook.Namespace != "" {
 		return images.AddForTeam(ctx, ws.cfg.Guarded, caller, ws.cfg.State, team, hook.document(), namespaceOf)
@@ -160,6 +166,9 @@ func (ws *Webhooks) Add(ctx context.Context, caller propose.Caller, team pattern
 // a *model.SettingError for invalid settings, and fsm.ErrDocumentChanged if the webhook was changed since it was read.
 func (ws *Webhooks) Update(ctx context.Context, caller propose.Caller, hook Webhook) error {
 	if err := ws.check(hook); err != nil {
+		return err
+	}
+	if err := hook.noteSubscription(ws.cfg.State); err != nil {
 		return err
 	}
 
@@ -209,14 +218,15 @@ func (ws *Webhooks) Test(ctx context.Context, w Webhook, e fsm.Event) Result {
 	r := newReceiver(w, ws.cfg)
 	defer r.http.CloseIdleConnections()
 
-	return r.send(ctx, "test-"+rand.Text(), e)
+	return r.send(ctx, "test-"+rand.Text(), message{Event: e})
 }
 
 // Status combines a webhook with its saved position. It includes the webhook's secrets, so don't show it as it is.
 type Status struct {
 	Webhook
 	Position
-	// Lag is the age of the oldest event that the webhook hasn't processed yet, or 0 if it has caught up.
+	// Lag is the age of the oldest event that the webhook hasn't processed yet, or 0 if it has caught up. It leaves
+	// out the time for which a chat's events are held on purpose.
 	Lag time.Duration
 	// Suspended says why the limits for owners keep the webhook from sending events. It is nil if they don't.
 	Suspended error
@@ -246,7 +256,7 @@ func (ws *Webhooks) Status() ([]Status, error) {
 
 		status.Lost += lost
 		if len(next) > 0 {
-			status.Lag = max(time.Since(next[0].Time), 0)
+			status.Lag = max(min(time.Since(next[0].Time), time.Since(status.HeldUntil)), 0)
 		}
 		statuses = append(statuses, status)
 	}

@@ -142,6 +142,7 @@ var promiseTests = map[string][]string{
 	"receives every tag change": {
 		"images.TestEventsSurviveLeaderCrashes",
 		"images.TestCutOffLeaderRepeatsFewEvents",
+		"images.TestHeldFindingsSurviveTheLeaderAndStayInOrder",
 	},
 	"the cluster secret or an invite": {
 		"access.TestNonMembersAreRefused",

@@ -177,6 +177,9 @@ var bugs = []bug{
 	{"gate-ignores-findings", []edit{
 		{"images/scan_gate.go", "len(refusal.Findings) > 0", "false"},
 	}},
+	{"rescan-announces-nothing", []edit{
+		{"images/scan_findings.go", "if comparison == nil {", "if comparison == nil || !comparison.IsFirst {"},
+	}},
 	{"cleanup-collects-the-build-of-a-release", []edit{
 		{"images/builds_keep.go", "(ctx, build, outlastsBuild)", "(ctx, fsm.Leased{}, outlastsBuild)"},
 	}},

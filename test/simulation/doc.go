@@ -35,6 +35,7 @@
 //   - Retention deletes exactly the tags that an independent model expects, and no fault lets the owner of a namespace
 //     act outside it.
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
+//   - The webhook announces each new finding in an acknowledged report, and none that is on the allowlist.
 //   - A scanner's report replaces its last one, and survives on a mirrored image. No fault lets a scanner move a tag.
 //   - While one node hangs, or loses its port, a link or its disk, requests to the other nodes succeed within seconds.
 //   - A push outlives the node that has its upload, and crosses a broken link. No detour hides a partition.

@@ -66,6 +66,7 @@ var operations = []operation{
 
 	// The following operations are defined in scans_test.go.
 	{"scan", 2, scanPushedImage},
+	{"new-findings", 2, announceFindings},
 	{"gated-release", 2, releaseThroughGate},
 	{"refused-release", 1, repeatRefusedRelease},
 	{"quarantine", 1, pullThroughQuarantine},

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"strings"
 
@@ -61,9 +62,7 @@ func releaseThroughGate(s *simulation) bool {
 		return false
 	}
 
-	const findings = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"CVE-1","severity":"Critical"}}]}`
-	result := harness.NewAttachment(img, "application/vnd.grype.report+json", []byte(findings))
-	if s.anyNode().registry.As(s.scanner).Push(result) != nil {
+	if !s.reportCritical(img, "CVE-1") {
 		return false
 	}
 
@@ -73,6 +72,37 @@ func releaseThroughGate(s *simulation) bool {
 	key := client.AllowlistKey{ID: "CVE-1", Pattern: img.Repo}
 	entry := client.AllowlistEntry{AllowlistKey: key, Reason: "never called", Expires: "90d"}
 	return call(s, s.anyNode(), client.AddAllowlistEntry, entry) == nil && s.push(s.anyNode(), img) == nil
+}
+
+// dismissedFinding is the vulnerability that announceFindings puts on the allowlist.
+const dismissedFinding = "CVE-DISMISSED"
+
+// announceFindings scans an image three times. The webhook must announce each new finding in an acknowledged report,
+// apart from the one on the allowlist.
+func announceFindings(s *simulation) bool {
+	img := newImage(s.newName("team/vulnerable"), "latest")
+	key := client.AllowlistKey{ID: dismissedFinding, Pattern: img.Repo}
+	entry := client.AllowlistEntry{AllowlistKey: key, Reason: "never called", Expires: "90d"}
+	if s.push(s.anyNode(), img) != nil || call(s, s.anyNode(), client.AddAllowlistEntry, entry) != nil {
+		return false
+	}
+
+	return s.reportCritical(img, "CVE-1") && s.reportCritical(img, dismissedFinding) && s.reportCritical(img, "CVE-2")
+}
+
+// reportCritical attaches a report with one critical finding, which the image's earlier reports must lack.
+func (s *simulation) reportCritical(img image, id string) bool {
+	const format = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":%q,"severity":"Critical"}}]}`
+	result := harness.NewAttachment(img, "application/vnd.grype.report+json", fmt.Appendf(nil, format, id))
+
+	via := s.anyNode()
+	err := via.registry.As(s.scanner).Push(result)
+	s.notef("report %s in %s via %s: %s", id, nameOf(img), via, outcome(err))
+
+	if err == nil && id != dismissedFinding {
+		s.receiver.expectFinding(result, id)
+	}
+	return err == nil
 }
 
 // repeatRefusedRelease pushes a new image straight to a release tag. The refused image must stay for the scanner, and

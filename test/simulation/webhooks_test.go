@@ -28,7 +28,7 @@ func (s *simulation) addWebhook() {
 	url := s.serve("receiver", s.receiver)
 
 	request := client.WebhookRequest{Name: webhookName, URL: &url, Registry: new("registry.example")}
-	request.Types = &[]string{"image.pushed", "tag.deleted"}
+	request.Types = &[]string{"image.pushed", "tag.deleted", client.EventVulnerable}
 	s.cluster.Must(call(s, s.nodes[0], client.AddWebhook, request))
 }
 
@@ -52,6 +52,13 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	defer r.mu.Unlock()
 
 	push := event.Subject + "@" + event.Data.Digest
+	if findings := event.Data.Findings; findings != nil {
+		push = findings.Report + " " + findings.Worst[0].ID
+		if findings.Worst[0].ID == dismissedFinding {
+			r.report.failf("the webhook announces a finding in %s that is on the allowlist", event.Subject)
+		}
+	}
+
 	if !r.announced[push] && event.Data.Sequence <= r.sequence {
 		r.report.failf("the webhook announces %s as event %d, after event %d", push, event.Data.Sequence, r.sequence)
 	}
@@ -65,6 +72,14 @@ func (r *receiver) expect(img image) {
 	defer r.mu.Unlock()
 
 	r.expected = append(r.expected, nameOf(img)+"@"+img.Digest.String())
+}
+
+// expectFinding records that the webhook must announce a finding in an acknowledged report.
+func (r *receiver) expectFinding(result image, id string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.expected = append(r.expected, result.Digest.String()+" "+id)
 }
 
 // reset prepares for a cluster that was restored from a backup, and numbers its events from an earlier point.
@@ -95,7 +110,7 @@ func failReceiver(s *simulation) bool {
 	return true
 }
 
-// checkWebhook checks that every acknowledged push is announced.
+// checkWebhook checks that every acknowledged push and every new finding is announced.
 func (s *simulation) checkWebhook() {
 	wasDown := s.receiver.outage.Swap(0) != 0
 	if wasDown {

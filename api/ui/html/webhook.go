@@ -27,3 +27,6 @@ type WebhookForm struct {
 func (Webhooks) page() string    { return "webhooks" }
 func (WebhookPage) page() string { return "webhook" }
 func (WebhookForm) page() string { return "webhook-form" }
+
+// Severities returns the choices for the lowest severity.
+func (WebhookForm) Severities() []string { return Find{}.Severities() }

@@ -28,7 +28,7 @@ func Call[In, Out any](s *Session, call client.Call[In, Out], request In) (Out, 
 }
 
 // settingFlags maps the name of a setting in the admin API to the name of its flag, where the two differ.
-var settingFlags = map[string]string{"types": "type", "headers": "header-file"}
+var settingFlags = map[string]string{"in_use": "in-use", "types": "type", "headers": "header-file"}
 
 // NameFlag rewrites a node's error about a setting, so that it begins with the flag that the user has typed.
 func NameFlag(cmd *cobra.Command, err error) {

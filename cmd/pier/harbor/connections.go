@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/apply"
+	"pier/fsm"
 	"pier/images"
 	"pier/images/remote"
 	"pier/images/webhook"
@@ -45,16 +46,13 @@ func (t *translation) addWebhook(file *apply.File, p project, h hook) {
 	stem := fmt.Sprintf("%.*s", maxWebhookStem, p.Name+"-"+slug(h.Name))
 	label := p.Name + "/" + h.Name
 
-	others := slices.DeleteFunc(slices.Clone(h.Events), func(event string) bool { return event == "PUSH_ARTIFACT" })
-	if len(others) > 0 {
-		omit(file, "the events %q of the webhook %q, because only pushes have an equivalent", others, label)
-	}
+	types := translateEvents(file, label, h.Events)
 
 	for _, target := range h.Targets {
 		host := webhook.Webhook{URL: target.Address}.Host()
 
 		switch {
-		case len(others) == len(h.Events):
+		case len(types) == 0:
 			continue
 		case !h.Enabled || t.settings.text("notification_enable") == "false":
 			omit(file, "the webhook %q, because it is disabled", label)
@@ -83,12 +81,38 @@ func (t *translation) addWebhook(file *apply.File, p project, h hook) {
 		entry.Registry = t.client.Name().Host()
 		entry.Repositories = []string{p.pattern()}
 
+		if slices.Contains(types, fsm.EventVulnerable) {
+			entry.Types = types
+		}
+
 		entry.Format = webhook.FormatHarbor
 		if target.Type == "slack" {
 			entry.Format = webhook.FormatSlack
 		}
 		file.Webhooks = append(file.Webhooks, entry)
 	}
+}
+
+// translateEvents returns Pier's types for the events of a webhook, and notes in the file what will differ.
+func translateEvents(file *apply.File, label string, events []string) []string {
+	var types, others []string
+	for _, event := range events {
+		switch event {
+		case "PUSH_ARTIFACT":
+			types = append(types, fsm.EventPushed)
+		case "SCANNING_COMPLETED":
+			types = append(types, fsm.EventVulnerable)
+			omit(file, "the scans without new findings for the webhook %q, because Pier announces only news", label)
+		default:
+			others = append(others, event)
+		}
+	}
+
+	if len(others) > 0 {
+		omit(file, "the events %q of the webhook %q, because only pushes and completed scans have an equivalent",
+			others, label)
+	}
+	return types
 }
 
 // addSecret stores a secret that Harbor has revealed, and returns its path, which is empty for an empty secret.

@@ -33,8 +33,10 @@ var advisories = []advisory{
 
 func (a advisory) url() string { return "https://advisories.example.org/" + a.cve }
 
-// buildGrypeDatabase writes a database of schema 6, and points Grype at it.
-func buildGrypeDatabase(t *testing.T) {
+func buildGrypeDatabase(t *testing.T) { buildGrypeDatabaseOf(t, advisories) }
+
+// buildGrypeDatabaseOf writes a database of schema 6, and points Grype at it.
+func buildGrypeDatabaseOf(t *testing.T, known []advisory) {
 	dir := t.TempDir()
 	t.Setenv("GRYPE_DB_CACHE_DIR", dir)
 	t.Setenv("GRYPE_DB_AUTO_UPDATE", "false")
@@ -51,7 +53,7 @@ func buildGrypeDatabase(t *testing.T) {
 		INSERT INTO providers (id) VALUES ('debian'), ('github');
 		INSERT INTO operating_systems (id, name, release_id, major_version, minor_version, label_version, codename, channel)
 			VALUES (1, 'debian', 'debian', '12', '', '', 'bookworm', '');`
-	for i, a := range advisories {
+	for i, a := range known {
 		statements += grypeRows(i+1, a)
 	}
 

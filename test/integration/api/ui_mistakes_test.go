@@ -85,7 +85,8 @@ var mistakesInForms = []formMistakes{
 	{
 		"root", "/-/webhook/edit", "webhook", "POST /-/webhook/add", "name=a&url=https://a.test&registry=a.test",
 		"name=! name=chat url=x url=http://169.254.169.254 url=https://a.test&namespace=pay&name=pay-a types=x " +
-			"types=all&format=harbor repositories=A repositories=a&namespace=pay tags=[ registry=a/b secret=a\nb ca=x",
+			"types=all&format=harbor repositories=A repositories=a&namespace=pay tags=[ registry=a/b secret=a\nb ca=x " +
+			"severity=x severity=high&types=image.pushed in_use=true&types=image.pushed",
 	},
 	{"root", "/-/webhook?name=chat", "replay", "POST /-/webhook/replay", "name=chat", "since=x since="},
 	{

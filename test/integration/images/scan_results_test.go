@@ -88,7 +88,7 @@ func TestUnchangedScanAddsNoEvent(t *testing.T) {
 			role, matches string
 			events        int
 		}{
-			{model.ScanReport, "", 1}, {model.ScanReport, "", 0}, {model.ScanReport, finding, 1},
+			{model.ScanReport, "", 1}, {model.ScanReport, "", 0}, {model.ScanReport, finding, 2},
 			{model.ScanFailure, "", 1}, {model.ScanReport, finding, 1}, {model.ScanReport, finding, 0},
 		} {
 			time.Sleep(time.Second)

@@ -40,6 +40,7 @@ func startIdle(t *testing.T, n int) *harness.Cluster {
 type attempt struct {
 	ID, Type, Subject string
 	Data              struct{ Sequence uint64 }
+	body              []byte
 	at                time.Time
 	accepted          bool
 }
@@ -81,7 +82,7 @@ func (r *receiver) respondWith(h http.HandlerFunc) { r.answer.Store(&h) }
 
 func (r *receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	body, _ := io.ReadAll(req.Body)
-	a := attempt{at: time.Now()}
+	a := attempt{at: time.Now(), body: body}
 	_ = json.Unmarshal(body, &a)
 	req.Body = io.NopCloser(bytes.NewReader(body))
 	answer := httptest.NewRecorder()

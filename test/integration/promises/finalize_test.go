@@ -168,3 +168,47 @@ func TestRecoveryAfterARollbackDoesNotFinalizeTheUpgradeEarly(t *testing.T) {
 		wantLevel(c, "after the recovery", previousLevel)
 	})
 }
+
+func TestFindingsAreAnnouncedOnlyOnceTheUpgradeIsFinalized(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startPreviousVersion(t, 1)
+		x := c.Nodes[0]
+		restartWithLevel(c, fsm.Level, x)
+
+		img := harness.NewImage("app", "1", 10)
+		c.Must(x.Push(img))
+		report := func(id string) int {
+			document := `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"` + id + `"}}]}`
+			c.Must(x.Push(harness.NewAttachment(img, "application/vnd.grype.report+json", []byte(document))))
+
+			page, err := client.ListEvents.Do(t.Context(), x.Control(), client.EventsRequest{Types: client.EventVulnerable})
+			c.Must(err)
+			return len(page.Events)
+		}
+		add := func(name, eventType string) error {
+			hook := client.WebhookRequest{Name: name, URL: new("http://hooks.lan"), Registry: new("r.lan")}
+			hook.Types = &[]string{eventType}
+			return client.AddWebhook.Run(t.Context(), x.Control(), hook)
+		}
+
+		if err := add("early", client.EventVulnerable); !strings.Contains(fmt.Sprint(err), "finalize") {
+			t.Errorf("subscribing to findings before the finalization = %v, want a refusal that says so", err)
+		}
+		c.Must(add("old", "all"))
+		if events := report("CVE-1"); events != 0 {
+			t.Errorf("a report caused %d events before the finalization, want none that older nodes can't read", events)
+		}
+
+		c.Must(client.FinalizeUpgrade.Run(t.Context(), x.Control(), client.None{}))
+		c.Must(add("recent", "all"))
+		if events := report("CVE-2"); events != 1 {
+			t.Errorf("a report caused %d events after the finalization, want 1", events)
+		}
+
+		hooks, err := client.ListWebhooks.Do(t.Context(), x.Control(), client.None{})
+		c.Must(err)
+		if slices.Contains(hooks[0].Types, client.EventVulnerable) || !slices.Contains(hooks[1].Types, client.EventVulnerable) {
+			t.Errorf("the webhooks for all types = %+v, want findings only for the one added after the finalization", hooks)
+		}
+	})
+}

@@ -21,11 +21,17 @@ func NewReport(subject Image) Image {
 func NewAttachment(subject Image, artifactType string, document []byte) Image {
 	config := image.NewBlob(v1.MediaTypeEmptyJSON, []byte("{}"))
 	layer := image.NewBlob(artifactType, document)
+
+	subjectType := v1.MediaTypeImageManifest
+	if len(subject.Platforms) > 0 {
+		subjectType = v1.MediaTypeImageIndex
+	}
+
 	manifest := image.Manifest{
 		ArtifactType: artifactType,
 		Config:       config.Descriptor,
 		Layers:       image.Descriptors(layer),
-		Subject:      new(image.Describe(v1.MediaTypeImageManifest, subject.Manifest)),
+		Subject:      new(image.Describe(subjectType, subject.Manifest)),
 		Annotations:  map[string]string{v1.AnnotationCreated: time.Now().Format("2006-01-02T15:04:05.000000000Z07:00")},
 	}.Build()
 

@@ -59,7 +59,7 @@ func newEvents() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "List or follow pushes and other changes to tags and repositories",
+		Short: "List or follow pushes, other changes to tags and repositories, and new vulnerabilities",
 		Long: "The cluster keeps the last 100,000 events. You see the events of the repositories on which you have\n" +
 			"the pull permission. --follow and --exec start with the next event, unless --since, --after or the\n" +
 			"--cursor file gives another starting point.\n\n" +
@@ -299,6 +299,8 @@ func describeEvent(e client.Event) (string, []string) {
 	details := []string{cli.Image{Repo: e.Repository, Tag: e.Tag}.String()}
 
 	switch {
+	case e.Findings != nil:
+		details = append(details, cli.ShortDigest(e.Digest), describeFindings(*e.Findings))
 	case e.Subject != "":
 		verb = "attached"
 		details = append(details, cli.ShortDigest(e.Digest), "to "+cli.ShortDigest(e.Subject), e.ArtifactType)
@@ -315,6 +317,22 @@ func describeEvent(e client.Event) (string, []string) {
 	}
 
 	return verb, details
+}
+
+// describeFindings names the worst of the new findings, and the platform that has them.
+func describeFindings(findings client.NewFindings) string {
+	var worst []string
+	for _, finding := range findings.Worst {
+		worst = append(worst, fmt.Sprintf("%s (%s)", finding.ID, finding.Severity))
+	}
+
+	count := 0
+	for _, bySeverity := range findings.New {
+		count += bySeverity
+	}
+
+	text := fmt.Sprintf("%s: %s", cli.Counted(count, "new finding"), strings.Join(worst, ", "))
+	return strings.TrimSpace(findings.Platform + "  " + text)
 }
 
 // eventLine formats an event as one line of text.

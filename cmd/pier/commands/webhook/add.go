@@ -21,7 +21,8 @@ func newAdd(s *cli.Session) *cobra.Command {
 		Long: "Events are delivered in order, and at least once: Pier retries a request until the receiver accepts\n" +
 			"it. The URL's path, the secret and the headers are never shown again.",
 		Example: "  pier webhook add argo https://argocd.lan/api/webhook --format harbor --repository 'team/**'\n" +
-			"  pier webhook add chat --url-file slack.txt --format slack --tag 'v*'",
+			"  pier webhook add chat --url-file slack.txt --format slack --tag 'v*'\n" +
+			"  pier webhook add security --url-file slack.txt --format slack --type image.vulnerable --severity high --in-use",
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return addWebhook(s, args, request)

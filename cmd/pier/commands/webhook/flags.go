@@ -14,6 +14,7 @@ func addWebhookFlags(cmd *cobra.Command, request *client.WebhookRequest) {
 	cmd.Flags().SortFlags = false
 	cli.AddSettings(cmd, request.Settings())
 	cli.CompleteFlag(cmd, "format", "cloudevents", "harbor", "slack")
+	cli.CompleteFlag(cmd, "severity", "critical", "high", "medium", "low", "unknown")
 	cli.CompleteEventTypes(cmd)
 }
 

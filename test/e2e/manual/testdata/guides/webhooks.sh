@@ -6,7 +6,8 @@ start webhook ip netns exec argocd.lan webhook -hooks hooks.json -urlprefix api 
 await curl -fsS https://argocd.lan/api/webhook
 node
 pier webhook add chat https://chat.lan:444/ --format slack
-#> after pier webhook add
+echo https://chat.lan:444/ >slack.txt
+#> after pier webhook add argo
 push team/app:{1.2,pr-7}
 #> before pier webhook ls
 await prints 'delivered event 2.*connection refused; next try' pier webhook ls

@@ -1,0 +1,235 @@
+package images
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/fsm"
+	"pier/images/inspect"
+	"pier/images/propose"
+	"pier/images/report"
+	"pier/internal/oci"
+)
+
+// The state keeps 100,000 events, so these limits keep each of them small.
+const (
+	// maxEventNames is how many tags and how many in-use lists an event names.
+	maxEventNames = 10
+	// maxEventText is the length in bytes at which an event truncates the texts from a report.
+	maxEventText = 80
+)
+
+// maxJudgedImages is for how many images that share a platform the VEX statements are read. Thousands of rebuilds can
+// share one, and the others are judged like the platform itself.
+const maxJudgedImages = 20
+
+// holder is an image that is or contains a scanned manifest.
+type holder struct {
+	digest digest.Digest
+	tags   []oci.Tag
+	places []*InUseList
+}
+
+// newFindings returns what the manifest that cmd stores adds to the findings of the image that it is attached to. It
+// returns nil unless the manifest holds a scan with a finding that is new or more severe, and isn't dismissed. If it
+// can't tell, it returns an error, so that no report is acknowledged without its event.
+func (s *Scans) newFindings(
+	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed,
+) (*fsm.NewFindings, error) {
+	arrival, isAttachment := arrivalOf(caller, cmd, parsed)
+	if !isAttachment || !arrival.MayHoldScan() {
+		return nil, nil
+	}
+
+	// The earlier reports and the statements may have been pushed through other nodes.
+	if err := s.log.WaitLatest(ctx, caller); err != nil {
+		return nil, err
+	}
+
+	subject, err := s.state.StatManifest(cmd.Repo, arrival.Subject)
+	if err != nil || s.state.Level() < fsm.FindingsLevel {
+		return nil, IgnoreUnknown(err)
+	}
+
+	comparison, err := s.reports.Compare(ctx, cmd.Repo, arrival)
+	if err != nil {
+		return nil, documentUnavailable(err)
+	}
+	if comparison == nil {
+		return nil, nil
+	}
+
+	holders, err := s.holdersOf(cmd.Repo, subject.Digest)
+	if err != nil {
+		return nil, err
+	}
+
+	affected := selectAffected(ctx, comparison, subject.Digest, holders)
+	if len(affected) == 0 {
+		return nil, nil
+	}
+
+	findings := describeChanges(comparison)
+	findings.Report = cmd.Digest
+	nameImages(findings, affected)
+
+	indexes, _ := s.state.IndexesOf(cmd.Repo, subject.Digest, 1) // The platform is only a label.
+	findings.Platform = shorten(platformOf(s.inspector.Inspect(ctx, cmd.Repo), subject.Digest, indexes))
+
+	// An import keeps the original push times of the tags, but not of the manifests.
+	tag, _ := s.state.StatTag(cmd.Repo, findings.Tag) // Without a tag, the manifest's time counts.
+	findings.ImagePushed = uint64(max(report.Earliest(subject.Created, tag.Pushed).UnixMilli(), 0))
+	return findings, nil
+}
+
+// arrivalOf reports whether a push attaches a manifest to an image, in a form from which reports are read.
+func arrivalOf(caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed) (report.Arrival, bool) {
+	tagged := slices.IndexFunc(cmd.Tags, inspect.IsAttachmentTag)
+	if (parsed.Subject == "" && tagged < 0) || parsed.Size > inspect.MaxDecoded {
+		return report.Arrival{}, false
+	}
+
+	manifest, err := inspect.DecodeManifest(cmd.Body)
+	if err != nil {
+		return report.Arrival{}, false // Pages and gates report the attachment as unreadable.
+	}
+
+	arrival := report.Arrival{Manifest: manifest, By: caller.Name}
+	if parsed.Subject == "" {
+		arrival.Attachment = inspect.DescribeTagged(cmd.Tags[tagged], cmd.Digest)
+		return arrival, true
+	}
+
+	arrival.Attachment = inspect.DescribeReferrer(oci.Descriptor{
+		MediaType: parsed.MediaType, Digest: cmd.Digest, ArtifactType: parsed.ArtifactType, Annotations: manifest.Annotations,
+	})
+	arrival.Subject = parsed.Subject
+	return arrival, true
+}
+
+// holdersOf returns the images that are or contain a manifest, and that have a tag or are in use. Those in use come
+// first. If there are none, as before the release of a gated image, it returns the newest image without a tag.
+func (s *Scans) holdersOf(repo oci.Repo, d digest.Digest) ([]holder, error) {
+	usage, err := ReadUsageIn(s.state, repo)
+	if err != nil {
+		return nil, err
+	}
+
+	indexes, err := s.state.IndexesOf(repo, d, fsm.MaxIndexes)
+	if err != nil && !errors.Is(err, fsm.ErrTooManyIndexes) {
+		return nil, err
+	}
+	candidates := slices.Concat(indexes, []digest.Digest{d})
+
+	var running, tagged []holder
+	for _, image := range candidates {
+		tags, err := s.imageTags(repo, image, "", maxEventNames+1)
+		if err != nil {
+			return nil, err
+		}
+
+		h := holder{digest: image, tags: tags, places: usage.Of(repo, "", image)}
+		switch {
+		case len(tags) == 0 && !usage.names(repo, image):
+		case len(h.places) > 0:
+			running = append(running, h)
+		default:
+			tagged = append(tagged, h)
+		}
+	}
+
+	if len(running)+len(tagged) == 0 {
+		return []holder{{digest: candidates[0]}}, nil
+	}
+	return append(running, tagged...), nil
+}
+
+// selectAffected returns the holders of a subject that don't dismiss all changes.
+func selectAffected(ctx context.Context, c *report.Comparison, subject digest.Digest, holders []holder) []holder {
+	judged := min(len(holders), maxJudgedImages)
+
+	var affected []holder
+	for _, h := range holders[:judged] {
+		if c.Affects(ctx, h.digest) {
+			affected = append(affected, h)
+		}
+	}
+
+	if judged < len(holders) && c.Affects(ctx, subject) {
+		affected = append(affected, holders[judged:]...)
+	}
+	return affected
+}
+
+// describeChanges fills in the fields of an event that come from the report.
+func describeChanges(c *report.Comparison) *fsm.NewFindings {
+	findings := &fsm.NewFindings{Tool: shorten(c.Tool), IsFirstScan: c.IsFirst}
+
+	for _, finding := range c.Open() {
+		findings.Total[slices.Index(fsm.Severities, finding.Severity.String())]++
+		if finding.Fixed != "" {
+			findings.Fixable++
+		}
+	}
+
+	for _, change := range c.Changes() {
+		findings.New[slices.Index(fsm.Severities, change.Severity.String())]++
+
+		// One vulnerability often affects several packages from the same source.
+		isNamed := func(named fsm.Finding) bool { return named.ID == shorten(change.ID) }
+		if len(findings.Worst) < maxNamedFindings && !slices.ContainsFunc(findings.Worst, isNamed) {
+			findings.Worst = append(findings.Worst, describeChange(change))
+		}
+	}
+	return findings
+}
+
+func describeChange(change report.Change) fsm.Finding {
+	finding := fsm.Finding{
+		ID:       shorten(change.ID),
+		Severity: change.Severity.String(),
+		Package:  shorten(change.Package),
+		Version:  shorten(change.Version),
+		Fixed:    shorten(change.Fixed),
+	}
+	if change.WasKnown {
+		finding.Previous = change.Previous.String()
+	}
+	return finding
+}
+
+// nameImages fills in the fields of an event that say which images are affected, and where they run.
+func nameImages(findings *fsm.NewFindings, affected []holder) {
+	findings.Image = affected[0].digest
+	if tags := affected[0].tags; len(tags) > 0 {
+		findings.Tag = tags[0]
+	}
+
+	var tags []oci.Tag
+	var places []string
+	for _, h := range affected {
+		tags = append(tags, h.tags...)
+		for _, list := range h.places {
+			if !slices.Contains(places, list.Name) {
+				places = append(places, list.Name)
+			}
+		}
+	}
+
+	findings.Tags = tags[:min(len(tags), maxEventNames)]
+	findings.MoreTags = len(tags) > maxEventNames
+	findings.Places = places[:min(len(places), maxEventNames)]
+	findings.MorePlaces = len(places) > maxEventNames
+}
+
+// shorten truncates a text to about maxEventText bytes.
+func shorten(text string) string {
+	if len(text) <= maxEventText {
+		return text
+	}
+	return strings.ToValidUTF8(text[:maxEventText], "") + "…"
+}
