@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"slices"
+	"strings"
 	"time"
 
 	"pier/internal/cafile"
@@ -22,13 +24,14 @@ type Certificate struct {
 }
 
 // FromFiles loads a certificate and its key from PEM files, and reloads them when they change. It returns an error if
-// the files can't be loaded initially. An expired certificate is accepted at that point, so that the node can still
-// start and serve its peers.
+// the files can't be loaded initially. A certificate that has expired or has no names is accepted at that point, so
+// that the node can still start and serve its peers.
 //
-// If a replacement is unusable, expired or not yet valid, the previous certificate stays in use, and Fault returns the
-// reason.
+// If a replacement is unusable, expired or not yet valid, or has lost all names, the previous certificate stays in use,
+// and Fault returns the reason.
 func FromFiles(certFile, keyFile string, now func() time.Time, logger *slog.Logger) (*Certificate, error) {
 	var loadedCert, loadedKey []byte
+	var loadedNames []string
 
 	load := func() (*tls.Certificate, error) {
 		certPEM, certErr := os.ReadFile(certFile)
@@ -48,16 +51,47 @@ func FromFiles(certFile, keyFile string, now func() time.Time, logger *slog.Logg
 		}
 
 		if isReload {
-			if err := checkValidity(pair.Leaf, now()); err != nil {
+			if err := checkReplacement(pair.Leaf, loadedNames, now()); err != nil {
 				return nil, fmt.Errorf("%s: %w", certFile, err)
 			}
 		}
 
+		if dropped := uncovered(pair.Leaf, loadedNames); len(dropped) > 0 {
+			logger.Warn("the new certificate lacks names that the previous one had, so clients that use them will refuse it",
+				"names", strings.Join(dropped, ", "))
+		}
+
 		loadedCert, loadedKey = certPEM, keyPEM
+		loadedNames = Names(pair.Leaf)
 		return &pair, nil
 	}
 
 	return newCertificate(load, now, logger)
+}
+
+var errNoNames = errors.New("the certificate has no DNS name or IP address among its subject alternative names, " +
+	"and clients ignore its common name")
+
+// checkReplacement returns an error if leaf must not replace a certificate that has the given names.
+func checkReplacement(leaf *x509.Certificate, previousNames []string, at time.Time) error {
+	// A node whose clients get by without names, such as a proxy that verifies nothing, still needs its renewals.
+	if len(Names(leaf)) == 0 && len(previousNames) > 0 {
+		return errNoNames
+	}
+	return checkValidity(leaf, at)
+}
+
+// Names returns the DNS names and the IP addresses for which a certificate is valid. leaf may be nil.
+func Names(leaf *x509.Certificate) []string {
+	if leaf == nil {
+		return nil
+	}
+
+	names := slices.Clone(leaf.DNSNames)
+	for _, address := range leaf.IPAddresses {
+		names = append(names, address.String())
+	}
+	return names
 }
 
 func checkValidity(leaf *x509.Certificate, at time.Time) error {
@@ -86,7 +120,7 @@ func FromCA(
 			return nil, err
 		}
 
-		upToDate := ca == issuedBy && !needsRenewal(current.Leaf, at) && covers(current.Leaf, hosts())
+		upToDate := ca == issuedBy && !needsRenewal(current.Leaf, at) && len(uncovered(current.Leaf, hosts())) == 0
 		if upToDate {
 			return nil, nil
 		}
@@ -110,14 +144,9 @@ func needsRenewal(leaf *x509.Certificate, now time.Time) bool {
 	return now.Before(leaf.NotBefore) || !now.Before(renewAt)
 }
 
-// covers reports whether a certificate is valid for all of the hosts.
-func covers(leaf *x509.Certificate, hosts []string) bool {
-	for _, h := range hosts {
-		if leaf.VerifyHostname(h) != nil {
-			return false
-		}
-	}
-	return true
+// uncovered returns those of the hosts for which a certificate isn't valid.
+func uncovered(leaf *x509.Certificate, hosts []string) []string {
+	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return leaf.VerifyHostname(host) == nil })
 }
 
 // newCertificate loads the first certificate. On later calls, load returns nil to keep the current certificate.
@@ -137,13 +166,22 @@ func newCertificate(
 	return c, nil
 }
 
-// Fault returns an error if the last reload failed, or if the certificate in use has expired or isn't valid yet.
+// Fault returns an error if the last reload failed, or if the certificate in use has expired, isn't valid yet or has
+// no names.
 func (c *Certificate) Fault() error {
 	if err := c.Value.Fault(); err != nil {
 		return err
 	}
 
-	return checkValidity(c.Current().Leaf, c.now())
+	leaf := c.Current().Leaf
+	if err := checkValidity(leaf, c.now()); err != nil {
+		return err
+	}
+
+	if len(Names(leaf)) == 0 {
+		return errNoNames
+	}
+	return nil
 }
 
 // Covers reports whether the certificate is valid for a host name or address.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 
 	"pier/test/kit/bubble"
 	"pier/test/kit/faultnet"
+	"pier/test/kit/testca"
 )
 
 func discardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }
@@ -306,8 +308,11 @@ func TestFilesAreReloaded(t *testing.T) {
 		}
 
 		c.Refresh()
-		if strings.Count(said.String(), "loaded a new") != 1 || strings.Count(said.String(), "\n") != 2 {
-			t.Errorf("the log after two changes: %q, want one warning and one line about the new certificate", said.String())
+		if strings.Count(said.String(), "loaded a new") != 1 || strings.Count(said.String(), "\n") != 3 {
+			t.Errorf("the log after two changes: %q, want one warning and two lines about the new certificate", said.String())
+		}
+		if !strings.Contains(said.String(), "names=a.lan\n") {
+			t.Errorf("the log after two changes: %q, want it to name a.lan as dropped", said.String())
 		}
 	})
 }
@@ -365,6 +370,32 @@ func TestUnusableFilesDontReplaceAValidCertificate(t *testing.T) {
 	writePair(t, dir, over)
 	if c, err = FromFiles(cert, key, at.now, discardLogger()); err != nil || c.Fault() == nil {
 		t.Errorf("FromFiles with an expired certificate = %v, want it to succeed and Fault to report the expiry", err)
+	}
+}
+
+func TestCertificateWithoutNamesReplacesOnlyAnotherOne(t *testing.T) {
+	ca := testca.NewCA("test", time.Hour)
+	dir := t.TempDir()
+
+	for _, step := range []struct {
+		before   []string
+		replaces bool
+	}{{before: []string{"a.lan"}}, {replaces: true}} {
+		cert, key := writePair(t, dir, ca.Sign(&x509.Certificate{DNSNames: step.before}).TLS())
+		c, err := FromFiles(cert, key, time.Now, discardLogger())
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		nameless := ca.Sign(&x509.Certificate{Subject: pkix.Name{CommonName: "a.lan"}})
+		writePair(t, dir, nameless.TLS())
+		c.Refresh()
+
+		replaces := c.Current().Leaf.Equal(nameless.Certificate)
+		if replaces != step.replaces || !errors.Is(c.Fault(), errNoNames) {
+			t.Errorf("a certificate without names replaces one for %q: %t, with Fault = %v; want %t and errNoNames",
+				step.before, replaces, c.Fault(), step.replaces)
+		}
 	}
 }
 
