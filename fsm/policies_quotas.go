@@ -156,6 +156,15 @@ func (s *State) CheckQuota(name oci.Repo, scanning bool, uploading func(matches 
 	})
 }
 
+// QuotasWithoutSpace returns the policies of a repository whose quotas have no space for a push of size more bytes. It
+// fails only if the state can't be read.
+func (s *State) QuotasWithoutSpace(name oci.Repo, size int64) ([]PolicyUse, error) {
+	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) {
+		policies, err := policiesOf(tx, name)
+		return slices.DeleteFunc(policies, func(policy PolicyUse) bool { return policy.fitsPush(tx, size) }), err
+	})
+}
+
 // countUsage updates the usage of the matching policies after a repository has changed its size, name or upstream.
 func (q quotas) countUsage(before, after repoRecord) {
 	if before.Name == after.Name && before.Upstream == after.Upstream && before.used() == after.used() {

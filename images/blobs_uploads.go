@@ -298,12 +298,15 @@ func (u Upload) checkQuota() error {
 		return nil // The mark of a failed scan needs the empty blob.
 	}
 
+	var uploaded int64 // the bytes under the last quota that was checked
 	uploadedBytes := func(covers func(oci.Repo) bool) int64 {
-		return u.blobs.sync.Uploads.Bytes(func(label string) bool { return covers(oci.Repo(label)) })
+		uploaded = u.blobs.sync.Uploads.Bytes(func(label string) bool { return covers(oci.Repo(label)) })
+		return uploaded
 	}
 
 	err := u.blobs.state.CheckQuota(u.repo, u.isResult, uploadedBytes)
 	if errors.Is(err, fsm.ErrQuota) {
+		u.blobs.gate.noteQuotaRefusal(u.repo, uploaded)
 		_ = u.Cancel()
 	}
 	return err

@@ -13,6 +13,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/cache"
 	"pier/internal/limits"
 	"pier/internal/oci"
 )
@@ -60,6 +61,8 @@ type Gate struct {
 	inspections limits.Pool
 	// largeImages lets one check of an image's layers at a time exceed ordinaryImageManifests.
 	largeImages limits.Pool
+	// quotaRefusals holds each repository's last push that a quota has refused on this node.
+	quotaRefusals cache.LRU[oci.Repo, quotaRefusal]
 }
 
 // UseMirrors completes the Gate, and must be called before its first use. It is separate from New because the
@@ -90,6 +93,9 @@ func (g *Gate) proposeInTurn(
 ) (fsm.Result, error) {
 	for range maxInspections {
 		result, err := g.tryPropose(ctx, caller, cmd, cost)
+		if errors.Is(err, fsm.ErrQuota) {
+			g.noteRefusedCommand(fsm.Unwrap(cmd))
+		}
 		if !errors.Is(err, errRulesChanged) {
 			return result, err
 		}

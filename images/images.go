@@ -144,6 +144,7 @@ func New(cfg Config) *Images {
 		proposeContent: proposeContent,
 		inspections:    limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
 		largeImages:    limits.Pool{Size: 1, Queue: maxWaiting, Wait: limits.QueueWait},
+		quotaRefusals:  cache.New[oci.Repo, quotaRefusal](maxQuotaRefusals),
 	}
 
 	blobs := &Blobs{

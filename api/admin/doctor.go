@@ -13,6 +13,7 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 	"pier/images/overview"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -54,6 +55,7 @@ type Doctor struct {
 	webhooks     webhooks
 	buckets      Buckets
 	overview     *overview.Overview
+	gate         *images.Gate
 	checkSelf    func(context.Context) []client.Finding
 	examineDisks func(context.Context)
 	noChecks     bool                     // see Options.WithoutChecks
@@ -115,7 +117,7 @@ func (d Doctor) diagnose(ctx context.Context) diagnosis {
 	own := d.checkSelf(ctx)
 	checks.Wait()
 
-	findings := d.addFailingWork(slices.Concat(own, remote, ofBucket), ofCluster)
+	findings := d.addFailingWork(slices.Concat(own, remote, ofBucket, d.checkRefusedPushes()), ofCluster)
 	return diagnosis{Now: d.access.Now(), Findings: findings, Settings: d.shared()}
 }
 
@@ -206,9 +208,7 @@ func (d Doctor) findings(
 	}
 	checks.Wait()
 
-	findings := slices.Concat(
-		slices.Concat(peers...),
-		local,
+	ofCluster := slices.Concat(
 		d.checkExpiry(),
 		d.checkNamespaces(),
 		d.checkBackup(),
@@ -235,7 +235,11 @@ func (d Doctor) findings(
 		d.webhooks.check(),
 	)
 
-	findings = attributeTo(d.node.Name, findings)
+	for i := range ofCluster {
+		ofCluster[i].IsOfCluster = ofCluster[i].Node == ""
+	}
+
+	findings := attributeTo(d.node.Name, slices.Concat(slices.Concat(peers...), local, ofCluster))
 	slices.SortStableFunc(findings, func(x, y client.Finding) int { return cmp.Compare(x.Node, y.Node) })
 	return findings, nil
 }

@@ -16,6 +16,22 @@ type untaggedInQuota struct {
 	largest oci.Repo // the repository that has the most
 }
 
+// checkRefusedPushes warns about the quotas that have refused a push on this node, and still have no space for it. The
+// message is the same on all nodes, so that people see it once.
+func (d Doctor) checkRefusedPushes() []client.Finding {
+	refusing, _ := d.gate.RefusingQuotas() // If the state can't be read, other checks report it.
+
+	var findings []client.Finding
+	for _, policy := range refusing {
+		findings = append(findings, client.Warning("quota "+policy.Key(),
+			client.Textf("the quota of %s has refused a push that doesn't fit in its %s",
+				policy.Pattern, units.FormatSize(policy.Quota)),
+			"raise the quota, or delete images and run `pier storage gc --now`; "+
+				"add --untagged to remove replaced images too"))
+	}
+	return findings
+}
+
 // checkQuotas warns about the quotas that are filling up, if untagged images hold a large part of them.
 func (d Doctor) checkQuotas() []client.Finding {
 	filling := d.fillingQuotas()

@@ -112,6 +112,12 @@ func (d Doctor) latestWithLeader(ctx context.Context, status client.Status) []cl
 		return own
 	}
 
+	// A former leader keeps checking the cluster until its problems have ended, so both nodes may have found the same.
+	own = slices.DeleteFunc(slices.Clone(own), func(f client.Finding) bool {
+		return f.IsOfCluster && slices.ContainsFunc(ofLeader, func(other client.Finding) bool {
+			return other.Check == f.Check
+		})
+	})
 	return appendNew(own, ofLeader)
 }
 

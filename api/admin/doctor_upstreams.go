@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 
@@ -98,25 +99,46 @@ func (us upstreams) checkHelper(ctx context.Context, u mirror.Upstream) []client
 	return []client.Finding{client.Fine(check, "the credential helper works")}
 }
 
-// checkSyncRuns warns about upstreams whose last sync run didn't copy all images.
+// checkSyncRuns warns about upstreams whose last sync run didn't copy all images, or had a pattern that selected
+// nothing.
 func (us upstreams) checkSyncRuns(ctx context.Context) []client.Finding {
 	all, _ := us.list(ctx) // If the state can't be read, other checks report it.
 
 	var findings []client.Finding
 	for _, upstream := range all {
-		if upstream.LastPass == nil {
-			continue
+		if upstream.LastPass != nil {
+			findings = append(findings, checkSyncRun(upstream.Name, *upstream.LastPass)...)
 		}
+	}
+	return findings
+}
 
-		check := "copy " + upstream.Name
-		if upstream.LastPass.Complete() {
-			findings = append(findings, client.Fine(check, "the last sync is complete"))
-			continue
-		}
+func checkSyncRun(upstream string, run client.Pass) []client.Finding {
+	check := "copy " + upstream
 
+	var findings []client.Finding
+	if !run.Complete() {
 		findings = append(findings, client.Warning(check,
-			client.Textf("the last sync from the upstream %s is incomplete", upstream.Name),
-			client.Textf("`pier upstream ls %s` shows which images are missing, and why", upstream.Name)))
+			client.Textf("the last sync from the upstream %s is incomplete", upstream),
+			client.Textf("`pier upstream ls %s` shows which images are missing, and why", upstream)))
+	}
+
+	var unmatched []string
+	for _, note := range run.Notes {
+		if mirror.NamesUnmatchedPattern(note.Text) {
+			unmatched = append(unmatched, note.Image)
+		}
+	}
+	if len(unmatched) > 0 {
+		findings = append(findings, client.Warning(check,
+			client.Textf("in the last sync from the upstream %s, these patterns selected nothing: %s",
+				upstream, strings.Join(unmatched, ", ")),
+			client.Textf("correct or remove them with `pier upstream set %s`, "+
+				"or check that the upstream lists its repositories for this user", upstream)))
+	}
+
+	if len(findings) == 0 {
+		return []client.Finding{client.Fine(check, "the last sync is complete")}
 	}
 	return findings
 }

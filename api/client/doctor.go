@@ -1,8 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -34,6 +36,10 @@ type Finding struct {
 	MessageText *Text `json:"message_text,omitempty"`
 	// RemedyText is `remedy` split into a format and values. It is omitted in the same cases as `message_text`.
 	RemedyText *Text `json:"remedy_text,omitempty"`
+
+	// IsOfCluster is true for a finding about the whole cluster, which names a node only because that node has run the
+	// check. It isn't sent to other nodes.
+	IsOfCluster bool `json:"-"`
 }
 
 // IsFailingWork reports whether the finding is about work that keeps failing, rather than the result of a check.
@@ -73,10 +79,37 @@ func Critical[M, R string | Text](check string, message M, remedy R) Finding {
 	return finding
 }
 
-// MergeFindings prepares findings for people to read. A finding that several nodes have appears once, with all their
-// names in Node. Findings that differ only in their messages follow one another, and only the last has their remedy.
+// urgency is lowest for the findings that people should read first.
+func (f Finding) urgency() int {
+	switch {
+	case f.Critical:
+		return 0
+	case f.Level == LevelProblem && f.Check == "reach": // A node that doesn't answer often causes the other problems.
+		return 1
+	case f.Level == LevelProblem:
+		return 2
+	case f.Level == LevelWarning:
+		return 3
+	}
+	return 4
+}
+
+// withoutStart returns the message without the time at which the work began to fail, which differs between nodes.
+func (f Finding) withoutStart() string {
+	if !f.IsFailingWork() {
+		return f.Message
+	}
+	return strings.Replace(f.Message, f.FailingSince.UTC().Format(time.RFC3339), "", 1)
+}
+
+// MergeFindings prepares findings for people to read, with the worst first. A finding that several nodes have appears
+// once, with all their names in Node. Findings that differ only in their messages follow one another, and only the last
+// has their remedy.
 func MergeFindings(findings []Finding) []Finding {
 	type kind struct{ check, level, remedy string }
+
+	findings = slices.Clone(findings)
+	slices.SortStableFunc(findings, func(x, y Finding) int { return cmp.Compare(x.urgency(), y.urgency()) })
 
 	var order []kind
 	groups := make(map[kind][]Finding)
@@ -87,11 +120,11 @@ func MergeFindings(findings []Finding) []Finding {
 			order = append(order, key)
 		}
 
-		i := slices.IndexFunc(group, func(other Finding) bool { return other.Message == finding.Message })
+		i := slices.IndexFunc(group, func(other Finding) bool { return other.withoutStart() == finding.withoutStart() })
 		if i < 0 {
 			groups[key] = append(group, finding)
 		} else {
-			group[i].Node += ", " + finding.Node
+			group[i] = mergeTwo(group[i], finding)
 		}
 	}
 
@@ -106,6 +139,18 @@ func MergeFindings(findings []Finding) []Finding {
 	}
 
 	return merged
+}
+
+// mergeTwo returns one finding for the same fault on two nodes. Work counts as failing since the earlier of two times.
+func mergeTwo(first, second Finding) Finding {
+	first.Node += ", " + second.Node
+
+	if second.FailingSince.Before(first.FailingSince) {
+		first.FailingSince = second.FailingSince
+		first.Message = second.Message
+		first.MessageText = second.MessageText
+	}
+	return first
 }
 
 // textWithValues returns message if it is a Text that has values, and nil otherwise.

@@ -68,6 +68,7 @@ func (p clusterPage) nodes(r *http.Request, s *httpguard.Session) (html.Body, er
 	page.Checked = page.MayCheck && r.URL.Query().Get("check") != ""
 	if !page.Checked {
 		page.Status = admin.WithFindings(status, s, p.admin.Doctor.Recent(r.Context(), status))
+		page.Findings = client.MergeFindings(page.Status.Findings)
 		return page, nil
 	}
 

@@ -63,7 +63,8 @@ type Failure struct {
 // transfer.Sync does the copying; the run tells it which repositories and tags exist, and tracks the progress.
 type syncRun struct {
 	*bridge
-	stop context.CancelCauseFunc
+	stop      context.CancelCauseFunc
+	unmatched *unmatchedPatterns
 
 	mu            sync.Mutex
 	progress      Progress
@@ -77,10 +78,11 @@ type syncRun struct {
 
 func (m *Mirror) newSyncRun(upstream *client) *syncRun {
 	s := &syncRun{
-		bridge:   m.newBridge(upstream),
-		progress: Progress{Began: time.Now().UTC()},
-		counted:  make(map[digest.Digest]bool),
-		listed:   make(map[images.Reference][]digest.Digest),
+		bridge:    m.newBridge(upstream),
+		unmatched: newUnmatchedPatterns(upstream.Upstream),
+		progress:  Progress{Began: time.Now().UTC()},
+		counted:   make(map[digest.Digest]bool),
+		listed:    make(map[images.Reference][]digest.Digest),
 	}
 	s.onDownload = s.recordDownload
 	return s
@@ -112,6 +114,11 @@ func (s *syncRun) run(ctx context.Context) Progress {
 
 	if !s.dryRun {
 		s.noteBlockedTags(ctx, &result)
+	}
+
+	// A run that has ended early may not have seen all repositories. These notes come first, so that they are listed.
+	if err == nil {
+		result.Notes = append(s.unmatched.notes(), result.Notes...)
 	}
 
 	s.recordEnd(result, err)
@@ -152,6 +159,7 @@ func (s *syncRun) Repositories(ctx context.Context) ([]string, error) {
 		info, err := s.m.cfg.State.RepoInfo(name)
 		if err == nil && info.Upstream != u.Name {
 			collisions = append(collisions, name)
+			s.unmatched.recordRepository(name)
 			continue
 		}
 		names = append(names, string(name))
@@ -207,7 +215,10 @@ func (s *syncRun) Images(ctx context.Context, repo string) ([]transfer.Image, er
 	if errors.Is(err, remote.ErrNotFound) && !s.namesLiterally(oci.Repo(repo)) {
 		return nil, fs.ErrNotExist
 	}
-	return transfer.ImagesOfTags(tags), err
+
+	listed := transfer.ImagesOfTags(tags)
+	s.unmatched.recordListing(oci.Repo(repo), listed, err)
+	return listed, err
 }
 
 // Referrers lists the referrers that an image has at the upstream, and remembers them for the end of the run.

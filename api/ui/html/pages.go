@@ -386,9 +386,6 @@ type Cluster struct {
 	Passed   int
 }
 
-// HeadlineFindings returns the problems that the page shows below its summary.
-func (c Cluster) HeadlineFindings() []client.Finding { return client.MergeFindings(c.Status.Findings) }
-
 // Members returns the nodes of the cluster, wrapped in the Node type, whose methods the templates call.
 func (c Cluster) Members() []Node {
 	members := make([]Node, len(c.Nodes))

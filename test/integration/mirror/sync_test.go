@@ -160,6 +160,44 @@ func TestSyncCopiesOnlySelectedTagsAndPlatforms(t *testing.T) {
 	})
 }
 
+func TestSyncNamesThePatternsThatSelectNothing(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		s.publish("apps/shop", "1.0", 10)
+		s.publish("platform/dns", "stable", 10)
+
+		for _, test := range []struct{ ahead, tags, want []string }{
+			{ahead: []string{"apps/**", "platfrom/**"}, want: []string{"platfrom/**"}},
+			{ahead: []string{"apps/**", "platform/dns"}, tags: []string{"v1.*", "stable"}, want: []string{"v1.*"}},
+			{ahead: []string{"apps/**", "**"}, tags: []string{"1.*", "stable", "*"}},
+		} {
+			s.setUpstream(func(u *mirror.Upstream) { u.Ahead, u.Tags = test.ahead, test.tags })
+			last := s.sync()
+
+			var got []string
+			for _, note := range last.Notes {
+				if mirror.NamesUnmatchedPattern(note.Text) {
+					got = append(got, note.Image)
+				}
+			}
+			if !slices.Equal(got, test.want) || last.Failed > 0 || last.Error != "" {
+				t.Errorf("the sync of %q with the tags %q = %+v, want only notes about %q", test.ahead, test.tags, last, test.want)
+			}
+
+			findings, err := client.Diagnose.Do(t.Context(), s.Leader().Control(), client.None{})
+			s.Must(err)
+
+			warns := slices.ContainsFunc(findings, func(f client.Finding) bool {
+				namesPatterns := strings.HasSuffix(f.Message, strings.Join(test.want, ", "))
+				return f.Check == "copy "+hubName && f.Level == client.LevelWarning && namesPatterns
+			})
+			if warns != (len(test.want) > 0) {
+				t.Errorf("the doctor finds %+v, want a warning only about %q", findings, test.want)
+			}
+		}
+	})
+}
+
 func TestSyncGoesOnAfterOutageAndLeaderChange(t *testing.T) {
 	tier.Full(t)
 

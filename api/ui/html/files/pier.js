@@ -78,8 +78,20 @@ async function update(part, page) {
   } catch { /* the node doesn't answer now; the page stays as it is */ }
 }
 
+// loadSlowParts fetches the parts that would have held up the page, such as the doctor's findings.
+function loadSlowParts() {
+  for (const part of document.querySelectorAll('[data-load]')) update(part, load(part.dataset.load))
+}
+
+let summary = find('[data-live] .summary')?.textContent
+
 // A page with a refused form has the address of the form's action, and must keep the user's input.
 if (!find('#refusal')) setInterval(() => {
+  // A new summary may refer to findings that the page doesn't list yet.
+  const latest = find('[data-live] .summary')?.textContent
+  if (latest !== summary) loadSlowParts()
+  summary = latest
+
   let page
   for (const part of document.querySelectorAll('[data-live]')) {
     if (!document.hidden && !part.contains(document.activeElement)) update(part, page ??= load(location.href))
@@ -92,4 +104,4 @@ if (find('#banner') && !find('#refusal')) setInterval(async () => {
   const answer = await fetch('/readyz?for=push').catch(() => null)
   if (answer?.ok) location.reload()
 }, 5000)
-for (const part of document.querySelectorAll('[data-load]')) update(part, load(part.dataset.load))
+loadSlowParts()
