@@ -94,7 +94,8 @@ type API struct {
 	trustHint, hostHint rate.Sometimes
 	monitoringFaults    logqueue.Repeats
 
-	transfers transfers
+	transfers  *transfers
+	handshakes *handshakeWatch
 
 	probed      atomic.Bool  // whether anyone has requested /readyz
 	proxied     atomic.Bool  // whether a trusted proxy has forwarded a request
@@ -137,6 +138,9 @@ func New(
 		conns:     newConnections(open, overflow, headerPermits),
 		trustHint: rate.Sometimes{Interval: time.Minute},
 		hostHint:  rate.Sometimes{Interval: time.Minute},
+
+		transfers:  newTransfers(),
+		handshakes: newHandshakeWatch(cfg.Outcomes),
 	}
 	a.conns.shed = a.shedTransfer
 	a.conns.outcomes = cfg.Outcomes
@@ -193,13 +197,22 @@ func (a *API) Peer() http.Handler {
 	tracked := func(next http.Handler) http.Handler {
 		return a.track(false, route(request.RoutePeer, next))
 	}
-	relayed := a.watchTransfers(a.require(a.checkReady, request.Handle(a.registry.ServePeer)))
+	relayed := a.watchTransfers(a.require(a.checkReady, request.Handle(a.serveRelayed)))
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /manifests/{digest}", a.registry.ServeIntactManifest)
 	mux.Handle("/relay/", http.StripPrefix("/relay", tracked(relayed)))
 	mux.Handle("/", tracked(request.Handle(a.admin.Peer)))
 	return mux
+}
+
+// serveRelayed serves a client's request for another node. That node counts the result, but doesn't see the error.
+func (a *API) serveRelayed(w http.ResponseWriter, r *http.Request) error {
+	err := a.registry.ServePeer(w, r)
+	if isAnyOf(err, intendedRefusals) {
+		w.Header().Set(request.HeaderIntended, "true")
+	}
+	return err
 }
 
 // router maps all paths to their handlers and middleware. operator is true for the control socket.

@@ -199,7 +199,8 @@ type connection struct {
 	quietSince time.Time    // the client can't have sent its current request before this time
 	ahead      atomic.Int64 // how many bytes of the next Write have already been sent; see sendAhead
 
-	offered atomic.Pointer[tls.Certificate] // is set until handshakeWatch has seen the end of the handshake
+	offered  atomic.Pointer[certificateOffer] // is set until handshakeWatch has seen the end of the handshake
+	accepted atomic.Pointer[certificateOffer] // is set from then on, until the first push or pull has been served
 }
 
 // clientWait records when a connection began waiting for its client, and which grace period applies.

@@ -1,12 +1,18 @@
 package api
 
 import (
+	"bytes"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
 
+	"pier/api/apierr"
+	"pier/api/certs"
 	"pier/internal/cache"
 	"pier/internal/outcome"
 )
@@ -14,12 +20,18 @@ import (
 // maxHandshakeClients is how many client addresses a handshakeWatch remembers.
 const maxHandshakeClients = 1000
 
-// handshakeWatch notices when a new certificate shuts clients out. No check can tell that in advance, because a node
-// doesn't know which CAs its clients trust. A refusal counts only if the same address has accepted an earlier
-// certificate. Any other refusal is the client's mistake.
+// handshakeWatch notices when a certificate shuts clients out. No check can tell that in advance, because a node knows
+// neither which CAs its clients trust nor which names they use.
+//
+// A certificate is proven once the node has served a push or a pull with it. Until then, every refusal counts toward an
+// outage. Afterwards, a refusal is the client's mistake, unless the same address has accepted an earlier certificate.
+// Of several certificates, only one has to be proven, or a stranger could ask for a name that nobody else uses.
 type handshakeWatch struct {
 	outcomes *outcome.Tracker
 	clients  cache.LRU[string, handshakeHistory]
+
+	proof       atomic.Pointer[certificateOffer] // the latest handshake that has led to a push or a pull
+	hasRefusals atomic.Bool                      // whether a client has refused an unproven certificate since then
 }
 
 type handshakeHistory struct {
@@ -27,47 +39,147 @@ type handshakeHistory struct {
 	wasShutOut bool
 }
 
-// watchHandshakes makes a server of a limitedListener report the results of its TLS handshakes.
-func watchHandshakes(server *http.Server, outcomes *outcome.Tracker) {
-	watch := handshakeWatch{outcomes: outcomes, clients: cache.New[string, handshakeHistory](maxHandshakeClients)}
+// certificateOffer is the certificate that the node has sent in one handshake.
+type certificateOffer struct {
+	certificate *tls.Certificate
+	serverName  string
+	choose      func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+}
 
-	choose := server.TLSConfig.GetCertificate
-	server.TLSConfig = server.TLSConfig.Clone()
-	server.TLSConfig.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		certificate, err := choose(hello)
-		connectionOf(hello.Conn).offered.Store(certificate)
-		return certificate, err
-	}
+// isCurrent reports whether a new handshake for the same name would get the same certificate.
+func (o *certificateOffer) isCurrent() bool {
+	current, err := o.choose(&tls.ClientHelloInfo{ServerName: o.serverName})
+	return err == nil && current != nil && isSameChain(current, o.certificate)
+}
+
+func isSameChain(a, b *tls.Certificate) bool {
+	return slices.EqualFunc(a.Certificate, b.Certificate, bytes.Equal)
+}
+
+func newHandshakeWatch(outcomes *outcome.Tracker) *handshakeWatch {
+	return &handshakeWatch{outcomes: outcomes, clients: cache.New[string, handshakeHistory](maxHandshakeClients)}
+}
+
+// attach makes a server of a limitedListener report the results of its TLS handshakes.
+func (w *handshakeWatch) attach(server *http.Server) {
+	server.TLSConfig = notingOffers(server.TLSConfig)
 
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		connectionChanged(c, state)
 
-		// The handshake is over by now, so Handshake only repeats its result.
 		conn := connectionOf(c)
-		if offered := conn.offered.Swap(nil); offered != nil {
-			watch.record(conn.source, offered, c.(*tls.Conn).Handshake())
+		offer := conn.offered.Swap(nil)
+		if offer == nil {
+			return
+		}
+
+		// The handshake is over by now, so Handshake only repeats its result.
+		secured := c.(*tls.Conn)
+		err := secured.Handshake()
+
+		switch {
+		case isAlert(err):
+			w.recordRefusal(conn.source, offer.certificate, err)
+		case err == nil && !secured.ConnectionState().DidResume: // A resumed session skips the certificate.
+			conn.accepted.Store(offer)
+			w.recordAcceptance(conn.source, offer.certificate)
 		}
 	}
 }
 
-func (w handshakeWatch) record(source string, offered *tls.Certificate, err error) {
-	history, isKnown := w.clients.Get(source)
+// notingOffers returns a copy of config that tells each connection which certificate it has been offered.
+func notingOffers(config *tls.Config) *tls.Config {
+	noting := config.Clone()
+	noting.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+		certificate, err := config.GetCertificate(hello)
+		if certificate != nil {
+			offer := certificateOffer{certificate: certificate, serverName: hello.ServerName, choose: config.GetCertificate}
+			connectionOf(hello.Conn).offered.Store(&offer)
+		}
+		return certificate, err
+	}
 
-	switch {
-	case err == nil:
-		history.accepted = offered
-	case isKnown && history.accepted != offered && isAlert(err):
-		history.wasShutOut = true
-		err = fmt.Errorf("%s accepted the previous certificate, but refuses the new one; check its issuer and its chain: %w",
-			source, err)
-	default:
+	// With client certificates, each handshake has a configuration of its own.
+	if config.GetConfigForClient != nil {
+		noting.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			forClient, err := config.GetConfigForClient(hello)
+			if forClient == nil {
+				return nil, err
+			}
+			return notingOffers(forClient), err
+		}
+	}
+
+	return noting
+}
+
+func (w *handshakeWatch) isProven() bool {
+	proof := w.proof.Load()
+	return proof != nil && proof.isCurrent()
+}
+
+func (w *handshakeWatch) recordRefusal(source string, offered *tls.Certificate, err error) {
+	history, isKnown := w.clients.Get(source)
+	isShutOut := isKnown && !isSameChain(history.accepted, offered)
+	isProven := w.isProven()
+	if isProven && !isShutOut {
 		return
 	}
+
+	refusal := source + " refuses the certificate"
+	if isShutOut {
+		history.wasShutOut = true
+		w.clients.Add(source, history)
+		refusal = source + " accepted the previous certificate, but refuses the new one"
+	}
+
+	advice := "check its issuer, its chain and its names (" + describeNames(offered) + ")"
+	if isProven {
+		err = fmt.Errorf("%s; %s: %w", refusal, advice, err)
+	} else {
+		err = fmt.Errorf("%s, and %w; %s: %w", refusal, outcome.ErrUnprovenCertificate, advice, err)
+		w.hasRefusals.Store(true)
+	}
+
+	w.outcomes.Request(outcome.Handshakes, outcome.Subject{}, err)
+}
+
+func describeNames(certificate *tls.Certificate) string {
+	names := certs.Names(certificate.Leaf)
+	if len(names) == 0 {
+		return "none"
+	}
+	return apierr.OneLine(strings.Join(names, ", "))
+}
+
+func (w *handshakeWatch) recordAcceptance(source string, offered *tls.Certificate) {
+	history, _ := w.clients.Get(source)
+	history.accepted = offered
 	w.clients.Add(source, history)
 
-	// Health probes often accept any certificate, so only the clients that were shut out can show a recovery.
-	if history.wasShutOut {
-		w.outcomes.Request(outcome.Handshakes, outcome.Subject{}, err)
+	// Health probes often accept any certificate, so only the clients that were shut out can show a recovery. Even they
+	// can't end an outage, because a proxy's probes have the same address as its clients.
+	if history.wasShutOut && w.isProven() {
+		w.outcomes.Request(outcome.Handshakes, outcome.Subject{}, nil)
+	}
+}
+
+// recordServed is called after a successful request of a push or a pull. That request proves nothing if it has come
+// through another node or the control socket, or over a connection that has outlived its certificate.
+func (w *handshakeWatch) recordServed(r *http.Request) {
+	conn, ok := r.Context().Value(connectionKey{}).(*connection)
+	if !ok {
+		return
+	}
+
+	offer := conn.accepted.Swap(nil)
+	if offer == nil || !offer.isCurrent() {
+		return
+	}
+
+	w.proof.Store(offer)
+	if w.hasRefusals.Swap(false) {
+		w.outcomes.Forget(outcome.Handshakes)
 	}
 }
 

@@ -184,7 +184,7 @@ func isPushOrPull(r *http.Request) bool {
 // resultOf says whether a completed request was served, was refused on purpose, or has failed.
 func resultOf(info *request.Info) string {
 	switch {
-	case isAnyOf(info.Fault, intendedRefusals):
+	case isAnyOf(info.Fault, intendedRefusals), info.RefusedByPeer:
 		return "refused"
 	case info.Fault != nil: // The response may have begun with a success, and then been aborted.
 		return "failed"

@@ -61,6 +61,9 @@ func (a *API) recordOutcome(info *request.Info, r *http.Request, elapsed time.Du
 	if isLogin(info, r) {
 		a.cfg.Outcomes.Request(outcome.Logins, outcome.Subject{}, nil)
 	}
+	if info.IsPushOrPull() && info.Status() < http.StatusBadRequest {
+		a.handshakes.recordServed(r)
+	}
 	if attempt := info.Attempt; attempt.IsCompletedBy(info.Status()) {
 		a.cfg.Outcomes.Request(attempt.Work, attempt.Subject, nil)
 	}

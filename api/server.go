@@ -42,7 +42,7 @@ func (a *API) server(h http.Handler, l net.Listener, config *tls.Config) (*http.
 	s := NewServer(h, a.cfg.Logger)
 	s.TLSConfig = config
 	if config != nil && config.GetCertificate != nil {
-		watchHandshakes(s, a.cfg.Outcomes)
+		a.handshakes.attach(s)
 	}
 
 	return s, a.conns.listener(l, config != nil)

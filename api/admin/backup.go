@@ -63,6 +63,8 @@ func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) er
 		if err != nil {
 			return a.access.Challenge(r, err, required)
 		}
+		info.BeginPushOrPull()
+
 		if err := s.Wait(r.Context(), propose.Latest); err != nil {
 			return a.access.Challenge(r, err, required)
 		}

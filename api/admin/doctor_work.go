@@ -159,7 +159,9 @@ func (d Doctor) describeFailure(failure outcome.Failure) client.Finding {
 			describeWork(failure.Work), since.Format(time.RFC3339), describeError(failure.Err)),
 		"fix the cause that the error names; docs/runbooks/server-errors.md has the next steps")
 	finding.FailingSince = since
-	finding.Critical = d.affectsSeveralImages(failure.Subjects)
+
+	shutsOutAllClients := errors.Is(failure.Err, outcome.ErrUnprovenCertificate)
+	finding.Critical = shutsOutAllClients || d.affectsSeveralImages(failure.Subjects)
 	return finding
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"pier/api/access/httpguard"
@@ -18,6 +19,19 @@ const firstByteTimeout = time.Minute
 
 var errNeverDelivered = errors.New("a client opened an upload, but none of its data arrived; " +
 	"check that the proxy neither limits the size of requests nor buffers them")
+
+// beginAttempt records what an authorized request is about to do.
+func beginAttempt(info *request.Info, r *http.Request, rt route) {
+	info.Attempt = attemptOf(r, rt, info.ID)
+
+	// Clients list an image's referrers in order to pull its signatures.
+	isOfPushOrPull := slices.Contains([]outcome.Work{
+		outcome.LayerPushes, outcome.ManifestPushes, outcome.LayerPulls, outcome.ManifestPulls,
+	}, info.Attempt.Work)
+	if isOfPushOrPull || rt.kind == kindReferrers {
+		info.BeginPushOrPull()
+	}
+}
 
 // attemptOf says which work an authorized request is part of.
 func attemptOf(r *http.Request, rt route, requestID string) request.Attempt {

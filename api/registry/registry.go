@@ -166,7 +166,7 @@ func (h *Registry) serveClient(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	session.Scanning = r.Header.Get(model.HeaderScan) != ""
-	info.Attempt = attemptOf(r, rt, info.ID)
+	beginAttempt(info, r, rt)
 
 	err = h.dispatch(w, r, rt, session, target)
 	if _, isReadOnly := errors.AsType[*mirror.ReadOnlyError](err); isReadOnly {
@@ -275,7 +275,7 @@ func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 		return blobsync.ErrUploadUnknown
 	}
 
-	info.Attempt = attemptOf(r, rt, info.ID)
+	beginAttempt(info, r, rt)
 
 	// An upload needs no identity. The relaying node repeats its commit if the permissions have changed.
 	if target.needs == httpguard.Pull || rt.kind == kindManifest {

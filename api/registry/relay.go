@@ -275,6 +275,7 @@ func (h *base) copyResponse(w http.ResponseWriter, resp *http.Response, content 
 	stillSending := body.expected && !body.ended.Load()
 	control := http.NewResponseController(w)
 
+	request.Of(w).RecordRelayed(resp, content)
 	maps.Copy(w.Header(), resp.Header)
 	removeHopHeaders(w.Header())
 
@@ -284,7 +285,6 @@ func (h *base) copyResponse(w http.ResponseWriter, resp *http.Response, content 
 		w.Header().Set("Connection", "close")
 	}
 
-	request.Of(w).RecordRelayed(resp.StatusCode, content)
 	w.WriteHeader(resp.StatusCode)
 	_, err := w.Write(content)
 

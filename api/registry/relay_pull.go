@@ -51,6 +51,7 @@ func (h *base) relayPull(
 	}
 
 	var body io.Reader = resp.Body
+	var content []byte
 	if !isBlobDownload && r.Method == http.MethodGet {
 		size := resp.ContentLength
 		if size <= 0 {
@@ -63,14 +64,14 @@ func (h *base) relayPull(
 		}
 		defer memory.Release()
 
-		content, err := io.ReadAll(resp.Body)
+		content, err = io.ReadAll(resp.Body)
 		if err != nil {
 			return errBehind
 		}
-		s.Request.RecordRelayed(resp.StatusCode, content)
 		body = bytes.NewReader(content)
 	}
 
+	s.Request.RecordRelayed(resp, content)
 	removeHopHeaders(resp.Header)
 	rt.relink(resp.Header)
 	maps.Copy(w.Header(), resp.Header)

@@ -20,6 +20,9 @@ import (
 // HeaderID is the header that carries a request's ID, both in the request and in its response.
 const HeaderID = "X-Request-Id"
 
+// HeaderIntended tells a relaying node that a response is an intended refusal, although it has the status of a fault.
+const HeaderIntended = "Pier-Intended-Refusal"
+
 // RoutePeer is the value of Info.Route for requests that come from other nodes.
 const RoutePeer = "relay"
 
@@ -38,6 +41,8 @@ type Info struct {
 	pools    *Pools          // nil if the request has no limits
 	permit   *limits.Permit  // comes from pools.Requests or pools.Transfers
 
+	isPushOrPull bool // see BeginPushOrPull
+
 	// ID identifies the request in logs, and in the X-Request-Id header.
 	ID string
 	// Route is the endpoint's name in metrics. It is never a path, since that would allow any number of label values.
@@ -49,6 +54,8 @@ type Info struct {
 	Source string
 	// Delivered returns how many bytes the client has acknowledged on its connection. It may be nil.
 	Delivered func() int64
+	// OnPushOrPull is called by BeginPushOrPull. It may be nil.
+	OnPushOrPull func()
 
 	// Caller identifies the client in logs. Don't use it for authorization, which requires an httpguard.Session.
 	Caller auth.Caller
@@ -74,6 +81,8 @@ type Info struct {
 	Phases timing.Phases
 	// Refusal is the error that the client was given, or nil if there was none.
 	Refusal *apierr.Error
+	// RefusedByPeer is true if this node has passed on another node's response with HeaderIntended.
+	RefusedByPeer bool
 	// Fault is the underlying error if this node has failed to serve the request. It is logged, but not shown to the
 	// client.
 	Fault error
@@ -127,6 +136,19 @@ func Of(w http.ResponseWriter) *Info { return w.(*Info) }
 
 // Operator reports whether the request came through the node's control socket.
 func (info *Info) Operator() bool { return info.operator }
+
+// BeginPushOrPull records that the request has been authorized, and moves images: it is part of a push, a pull or a
+// backup. Only such requests delay a planned stop, or show that clients accept the node's certificate. Call it at most
+// once.
+func (info *Info) BeginPushOrPull() {
+	info.isPushOrPull = true
+	if info.OnPushOrPull != nil {
+		info.OnPushOrPull()
+	}
+}
+
+// IsPushOrPull reports whether BeginPushOrPull has been called.
+func (info *Info) IsPushOrPull() bool { return info.isPushOrPull }
 
 // Received returns how many bytes of the request body have been read so far.
 func (info *Info) Received() int64 {
@@ -190,11 +212,14 @@ func (info *Info) RecordError(r *http.Request, err error) *apierr.Error {
 }
 
 // RecordRelayed is like RecordError, for the response of another node that the caller passes on. It does nothing if
-// that response isn't an error.
-func (info *Info) RecordRelayed(status int, body []byte) {
-	if status < http.StatusBadRequest {
+// that response isn't an error. It removes HeaderIntended, so call it before you copy the header. body may be nil.
+func (info *Info) RecordRelayed(response *http.Response, body []byte) {
+	if response.StatusCode < http.StatusBadRequest {
 		return
 	}
+
+	info.RefusedByPeer = response.Header.Get(HeaderIntended) != ""
+	response.Header.Del(HeaderIntended)
 
 	var parsed apierr.Body
 	if err := json.Unmarshal(body, &parsed); err != nil || len(parsed.Errors) == 0 {
@@ -202,7 +227,7 @@ func (info *Info) RecordRelayed(status int, body []byte) {
 	}
 
 	first := parsed.Errors[0]
-	info.Refusal = &apierr.Error{Status: status, Code: first.Code, Message: first.Message}
+	info.Refusal = &apierr.Error{Status: response.StatusCode, Code: first.Code, Message: first.Message}
 }
 
 // Handle turns a function that returns an error into an http.Handler, which sends that error to the client with

@@ -2,6 +2,7 @@ package limits
 
 import (
 	"net"
+	"net/netip"
 	"slices"
 	"syscall"
 	"time"
@@ -16,11 +17,11 @@ func Delivered(c net.Conn) int64 { return int64(tcpInfo(c).Bytes_acked) }
 // Unsent returns how many bytes the kernel has accepted for c, but has yet to send. It returns 0 if that is unknown.
 func Unsent(c net.Conn) int64 { return int64(tcpInfo(c).Notsent_bytes) }
 
-// Undelivered returns how many bytes the peers of a TCP listener's connections have yet to acknowledge, or 0 if that
-// is unknown. Unlike Unsent, it covers closed connections, whose last bytes the kernel is still sending.
-func Undelivered(listener net.Addr) int64 {
+// Undelivered returns how many bytes the given peers of a TCP listener have yet to acknowledge, or 0 if that is
+// unknown. Unlike Unsent, it covers closed connections, whose last bytes the kernel is still sending.
+func Undelivered(listener net.Addr, peers map[netip.AddrPort]bool) int64 {
 	address, isTCP := listener.(*net.TCPAddr)
-	if !isTCP {
+	if !isTCP || len(peers) == 0 {
 		return 0
 	}
 
@@ -35,6 +36,11 @@ func Undelivered(listener net.Addr) int64 {
 
 	var total int64
 	for _, socket := range slices.Concat(ipv4, ipv6) {
+		remote, _ := netip.AddrFromSlice(socket.RemAddr)
+		if !peers[netip.AddrPortFrom(remote.Unmap(), uint16(socket.RemPort))] {
+			continue
+		}
+
 		hasAddress := address.IP.IsUnspecified() || address.IP.Equal(socket.LocalAddr)
 		hasData := socket.TxQueue > 1 // The FIN of a closed connection counts as one byte.
 		if hasAddress && int(socket.LocalPort) == address.Port && hasData {

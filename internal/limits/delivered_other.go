@@ -4,6 +4,7 @@ package limits
 
 import (
 	"net"
+	"net/netip"
 	"time"
 )
 
@@ -15,7 +16,7 @@ func Delivered(net.Conn) int64 { return 0 }
 func Unsent(net.Conn) int64 { return 0 }
 
 // Undelivered returns 0, because only Linux reports how many bytes a listener's peers have yet to acknowledge.
-func Undelivered(net.Addr) int64 { return 0 }
+func Undelivered(net.Addr, map[netip.AddrPort]bool) int64 { return 0 }
 
 // LastAcknowledged returns the zero time, because only Linux reports when a peer last acknowledged a packet.
 func LastAcknowledged(net.Conn) time.Time { return time.Time{} }

@@ -134,6 +134,10 @@ func (t *Tracker) Failures() []Failure {
 
 // Forget drops a Failure whose cause is known to have ended.
 func (t *Tracker) Forget(work Work) {
+	if t == nil {
+		return
+	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

@@ -1,6 +1,9 @@
 package outcome
 
-import "strings"
+import (
+	"errors"
+	"strings"
+)
 
 // Work names a kind of work, and is also the name of its check in `pier doctor`. Each kind is judged separately, so
 // that the successes of one can't hide the failures of another.
@@ -47,6 +50,10 @@ const (
 	Scrub        Work = "scrub"
 	Syncs        Work = "syncs"
 )
+
+// ErrUnprovenCertificate marks the failures of Handshakes that are an outage, because no client is known to accept the
+// node's current certificate.
+var ErrUnprovenCertificate = errors.New("this node has served no push or pull with it")
 
 // With returns the part of the work that depends on the named service. The name must come from the configuration, and
 // never from a request.

@@ -64,6 +64,8 @@ type Options struct {
 	DeferCheckSize int64
 	// Hurry is closed to make a stopping node interrupt its transfers, instead of waiting for them.
 	Hurry <-chan struct{}
+	// OnWait is called, perhaps repeatedly, when a stopping node has to wait for transfers.
+	OnWait func()
 	// RuntimeDir is a directory in memory, in which a node with a virtual IP address tells keepalived that it is ready.
 	RuntimeDir string
 	// WithoutChecks turns off the doctor's checks of this node, so that tests can see what its failing work shows.
@@ -163,6 +165,9 @@ func New(ctx context.Context, cfg config.Config, opts Options) (*Node, error) {
 	}
 	if opts.NextConfig == nil {
 		opts.NextConfig = func() (config.Config, error) { return cfg, nil }
+	}
+	if opts.OnWait == nil {
+		opts.OnWait = func() {}
 	}
 	if opts.Clock == nil {
 		opts.Clock = time.Now
@@ -315,6 +320,10 @@ func (n *Node) Run(ctx context.Context) error {
 	// The node may still fail or be killed during the wait, so this comes before the look at the cause.
 	isAskedToStop := ctx.Err() != nil && n.ended.Err() == nil
 	if isAskedToStop {
+		// A supervisor that loses patience kills the node during the wait, which is no crash. The stop must not wait for
+		// this write, because the disk may hang.
+		go record.MarkOrderly()
+
 		// Stop certificate renewal before the cluster, so that an interrupted ACME order can be recorded in the state.
 		stopTLS()
 		n.stopServing(runCtx)

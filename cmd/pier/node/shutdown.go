@@ -170,10 +170,9 @@ func (n *Node) drain(ctx context.Context) bool {
 		s.stopAccepting()
 	}
 
-	// A request whose connection was accepted a moment ago may not have reached its handler yet.
-	_ = wait.Sleep(ctx, pollInterval)
+	n.awaitAuthorizations(ctx)
 
-	// Admin calls and probes keep arriving through the control socket, so the later ones don't count.
+	// A backup keeps sending requests through the control socket, so the later ones don't count.
 	interrupted := n.await(ctx, finishing, time.Time{}, func(t api.Transfer) bool {
 		return t.IsForImages() || !t.Began.After(began)
 	})
@@ -187,7 +186,17 @@ func (n *Node) drain(ctx context.Context) bool {
 	return true
 }
 
-// awaitDelivery waits while the kernel still holds the end of a response, even one that was finished before the stop.
+// awaitAuthorizations gives the last requests before the closing of the ports a moment to become transfers.
+func (n *Node) awaitAuthorizations(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+
+	// A request whose connection was accepted a moment ago may not have reached its handler yet.
+	_ = wait.Sleep(ctx, pollInterval)
+	_ = wait.Retry(ctx, pollInterval, func() bool { return !n.parts.api.HasUndecidedRequests() })
+}
+
+// awaitDelivery waits while the kernel still holds the end of a transfer, even one that was finished before the stop.
 // A container's network disappears with its process, so the client would wait for those bytes forever. A proxy with a
 // slow client takes them in bursts that are many seconds apart, so it may pause for as long as during the response.
 func (n *Node) awaitDelivery(ctx context.Context) {
@@ -196,6 +205,7 @@ func (n *Node) awaitDelivery(ctx context.Context) {
 		return
 	}
 
+	n.opts.OnWait()
 	n.opts.Logger.Info("stopping: waiting for slow clients to receive their responses; a second signal ends the wait",
 		"bytes", left)
 
@@ -211,15 +221,17 @@ func (n *Node) awaitDelivery(ctx context.Context) {
 	})
 }
 
-// undelivered returns how many bytes the kernel has yet to deliver to this node's clients.
+// undelivered returns how many bytes of finished transfers the kernel has yet to deliver to this node's clients.
 func (n *Node) undelivered() int64 {
 	if n.opts.Network != nil {
 		return 0 // The kernel's sockets belong to someone else.
 	}
 
+	receivers := n.parts.api.Receivers()
+
 	var total int64
 	for _, s := range n.clientServers {
-		total += limits.Undelivered(s.lis.Addr())
+		total += limits.Undelivered(s.lis.Addr(), receivers)
 	}
 	return total
 }
@@ -243,6 +255,7 @@ func (n *Node) await(
 		lastBusy = time.Now()
 		if !lastBusy.Before(nextLog) {
 			nextLog = lastBusy.Add(waitingLogInterval)
+			n.opts.OnWait()
 			n.opts.Logger.Info("stopping: "+activity+"; a second signal ends the wait", "transfers", len(left),
 				"oldest", left[0].String(), "time_left", time.Until(deadline).Round(time.Second))
 		}
@@ -264,8 +277,8 @@ func (n *Node) transfers() []api.Transfer {
 	return slices.DeleteFunc(all, n.usesVirtualIP)
 }
 
-// finishResponses shuts all servers down. That ends the event streams, and gives the last requests a moment, such as
-// the one that has made this node leave its cluster.
+// finishResponses shuts all servers down. That ends the event streams, and gives the requests that aren't transfers
+// a moment, such as the one that has made this node leave its cluster.
 func (n *Node) finishResponses() {
 	ctx, cancel := context.WithTimeout(context.Background(), responseTimeout)
 	defer cancel()

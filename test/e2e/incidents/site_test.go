@@ -89,13 +89,15 @@ func newSite(t *testing.T, in incident, recorded *samples) *site {
 	return s
 }
 
+// issueCertificate gives all nodes a new certificate. If address is empty, that certificate has no names.
 func (s *site) issueCertificate(address string, lifetime time.Duration) {
 	s.expiry = time.Now().Add(lifetime)
-	pair := s.ca.Sign(&x509.Certificate{
-		IPAddresses: []net.IP{net.ParseIP(address)},
-		NotBefore:   time.Now().Add(-year),
-		NotAfter:    s.expiry,
-	})
+	template := &x509.Certificate{NotBefore: time.Now().Add(-year), NotAfter: s.expiry}
+	if address != "" {
+		template.IPAddresses = []net.IP{net.ParseIP(address)}
+	}
+
+	pair := s.ca.Sign(template)
 	s.Must(os.WriteFile(s.certificateFile, []byte(pair.PEM()+s.ca.PEM()+pair.KeyPEM()), 0o600))
 }
 

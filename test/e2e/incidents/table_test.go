@@ -14,6 +14,7 @@ import (
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/testca"
 )
 
 // incident is something that happens to a cluster. The expected severities follow from what its clients experience.
@@ -133,6 +134,26 @@ var incidents = []incident{
 		cause:     func(s *site) { s.issueCertificate("192.0.2.1", year) },
 		pushFails: true, pullFails: true,
 		alert: "PierDoctorCritical", check: "hostnames", status: "does not cover",
+	},
+	{
+		name: "a renewal comes from a CA that the clients don't trust", certificate: year,
+		cause: func(s *site) {
+			trusted := s.ca
+			s.ca = testca.NewCA("unknown", 2*year)
+			s.issueCertificate(host, year)
+			s.ca = trusted
+
+			s.traffic = func() { _, _ = s.try() }
+		},
+		repair:    func(s *site) { s.issueCertificate(host, year) },
+		pushFails: true, pullFails: true,
+		alert: "PierDoctorCritical", check: "handshakes", status: "refuses the new one",
+	},
+	{
+		name: "a renewal has no names", certificate: year,
+		cause:  func(s *site) { s.issueCertificate("", year) },
+		repair: func(s *site) { s.issueCertificate(host, year) },
+		alert:  "PierDoctorProblem", check: "certificate", status: "no DNS name or IP address",
 	},
 	{
 		name: "a follower halts",

@@ -1,8 +1,6 @@
 package promises
 
 import (
-	"crypto/x509"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -17,7 +15,6 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
-	"pier/test/kit/testca"
 	"pier/test/kit/tier"
 )
 
@@ -276,48 +273,6 @@ func TestOtherLoginsDoNotHideADeadDirectory(t *testing.T) {
 		if got := status(c, x).Findings; findingOf(got, "provider corp").Level != client.LevelProblem {
 			t.Errorf("right after the doctor, the status has the findings %+v, want the directory", got)
 		}
-	})
-}
-
-func TestRefusedHandshakesCountOnlyAfterARenewal(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		const lifetime = 365 * 24 * time.Hour
-
-		file := filepath.Join(t.TempDir(), "tls.pem")
-		install := func(ca *testca.Pair) {
-			pair := ca.Sign(&x509.Certificate{
-				IPAddresses: []net.IP{net.ParseIP("127.0.0.1")}, NotBefore: time.Now(), NotAfter: time.Now().Add(lifetime),
-			})
-			if err := os.WriteFile(file, []byte(pair.PEM()+ca.PEM()+pair.KeyPEM()), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-
-		trusted := testca.NewCA("trusted", lifetime)
-		install(trusted)
-		c := harness.StartWithFlags(t, "--tls-cert="+file+" --tls-key="+file, "")
-		x := c.Nodes[0]
-
-		connect := func(int) {
-			x.HTTP.CloseIdleConnections()
-			_, _, _ = x.Do(http.MethodGet, "/v2/", nil)
-			c.Quiesce()
-		}
-
-		other := testca.NewCA("other", lifetime)
-		c.Trust([]byte(other.PEM()))
-		everyMinute(connect)
-		wantNoFindings(c, "with a client that has never trusted the CA")
-
-		c.Trust([]byte(trusted.PEM()))
-		connect(0)
-		install(testca.NewCA("unknown", lifetime))
-		everyMinute(connect)
-		wantFailingWork(c, x, "handshakes", "refuses the new one", false)
-
-		install(trusted)
-		everyMinute(connect)
-		wantNoFindings(c, "after the repair")
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"syscall"
 
@@ -42,6 +43,9 @@ type devOptions struct {
 	dataDir string
 	verbose bool
 	demo    bool
+
+	// announceWait tells the user once that the nodes are waiting for transfers.
+	announceWait func()
 }
 
 // New returns the `pier dev` command.
@@ -94,6 +98,9 @@ func (o *devOptions) validate() error {
 
 func (o *devOptions) run(cmd *cobra.Command, _ []string) error {
 	o.version = cmd.Root().Version
+	o.announceWait = sync.OnceFunc(func() {
+		fmt.Fprintln(cmd.OutOrStdout(), "waiting for the pushes and pulls in progress; press Ctrl-C again to interrupt them")
+	})
 
 	if err := o.validate(); err != nil {
 		return err
@@ -248,7 +255,13 @@ func (o *devOptions) buildNode(ctx context.Context, dir string, index int, logge
 	cfg.Join = members
 	cfg.ClusterSecretFile = filepath.Join(dir, "cluster.secret") // The first node creates this file.
 	cfg.BootstrapExpect = o.nodes
-	opts := node.Options{Logger: logger.With("on", cfg.Name), Version: o.version, Hurry: cli.SecondSignal(ctx)}
+
+	opts := node.Options{
+		Logger:  logger.With("on", cfg.Name),
+		Version: o.version,
+		Hurry:   cli.SecondSignal(ctx),
+		OnWait:  o.announceWait,
+	}
 
 	n, err := node.New(ctx, cfg, opts)
 	if errors.Is(err, node.ErrFoundedAlone) {
