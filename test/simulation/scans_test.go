@@ -62,7 +62,7 @@ func releaseThroughGate(s *simulation) bool {
 		return false
 	}
 
-	if !s.reportCritical(img, "CVE-1") {
+	if _, err := s.reportCritical(img, "CVE-1"); err != nil {
 		return false
 	}
 
@@ -80,6 +80,12 @@ const dismissedFinding = "CVE-DISMISSED"
 // announceFindings scans an image three times. The webhook must announce each new finding in an acknowledged report,
 // apart from the one on the allowlist.
 func announceFindings(s *simulation) bool {
+	// A cluster that is still being upgraded refuses the subscription, and a restore can undo it.
+	types := []string{"image.pushed", "tag.deleted", client.EventVulnerable}
+	if call(s, s.anyNode(), client.SetWebhook, client.WebhookRequest{Name: webhookName, Types: &types}) != nil {
+		return false
+	}
+
 	img := newImage(s.newName("team/vulnerable"), "latest")
 	key := client.AllowlistKey{ID: dismissedFinding, Pattern: img.Repo}
 	entry := client.AllowlistEntry{AllowlistKey: key, Reason: "never called", Expires: "90d"}
@@ -87,22 +93,27 @@ func announceFindings(s *simulation) bool {
 		return false
 	}
 
-	return s.reportCritical(img, "CVE-1") && s.reportCritical(img, dismissedFinding) && s.reportCritical(img, "CVE-2")
+	for _, id := range []string{"CVE-1", dismissedFinding, "CVE-2"} {
+		result, err := s.reportCritical(img, id)
+		if err != nil {
+			return false
+		}
+		if id != dismissedFinding {
+			s.receiver.expectFinding(result, id)
+		}
+	}
+	return true
 }
 
-// reportCritical attaches a report with one critical finding, which the image's earlier reports must lack.
-func (s *simulation) reportCritical(img image, id string) bool {
+// reportCritical attaches a report with one critical finding.
+func (s *simulation) reportCritical(img image, id string) (result image, err error) {
 	const format = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":%q,"severity":"Critical"}}]}`
-	result := harness.NewAttachment(img, "application/vnd.grype.report+json", fmt.Appendf(nil, format, id))
+	result = harness.NewAttachment(img, "application/vnd.grype.report+json", fmt.Appendf(nil, format, id))
 
 	via := s.anyNode()
-	err := via.registry.As(s.scanner).Push(result)
+	err = via.registry.As(s.scanner).Push(result)
 	s.notef("report %s in %s via %s: %s", id, nameOf(img), via, outcome(err))
-
-	if err == nil && id != dismissedFinding {
-		s.receiver.expectFinding(result, id)
-	}
-	return err == nil
+	return result, err
 }
 
 // repeatRefusedRelease pushes a new image straight to a release tag. The refused image must stay for the scanner, and

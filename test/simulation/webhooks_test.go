@@ -28,7 +28,7 @@ func (s *simulation) addWebhook() {
 	url := s.serve("receiver", s.receiver)
 
 	request := client.WebhookRequest{Name: webhookName, URL: &url, Registry: new("registry.example")}
-	request.Types = &[]string{"image.pushed", "tag.deleted", client.EventVulnerable}
+	request.Types = &[]string{"image.pushed", "tag.deleted"}
 	s.cluster.Must(call(s, s.nodes[0], client.AddWebhook, request))
 }
 
