@@ -19,7 +19,7 @@ func (p providers) routes() []route {
 		callRoute(client.AddProvider, enforced(p.accessGuard, p.addProvider)),
 		callRoute(client.PlanProvider, p.planProvider),
 		callRoute(client.CheckProvider, p.checkProvider),
-		callRoute(client.RemoveProvider, p.removeProvider),
+		callRoute(client.RemoveProvider, offboarding(p.accessGuard, p.removeProvider)),
 		callRoute(client.TestProvider, do(p.testProvider)),
 		callRoute(client.StartLogin, p.startLogin),
 	}

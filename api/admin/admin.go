@@ -109,6 +109,7 @@ func New(
 		tests: &limits.Pool{Size: auth.CallSlots, Share: 1},
 	}
 	upstreams := upstreams{mirror: m, registry: o.URL, rules: rulePatterns{state: state, mirror: m, webhooks: o.Webhooks}}
+	namespaces := namespaces{accessGuard: guard, webhooks: o.Webhooks, signers: all.Signers}
 	buckets := Buckets{node: node, state: state, bucket: o.Bucket, cluster: cluster, mirror: m}
 
 	a := &Admin{
@@ -128,6 +129,7 @@ func New(
 			upstreams:    upstreams,
 			signers:      signers,
 			inUse:        inUse,
+			namespaces:   namespaces,
 			webhooks:     hooks,
 			buckets:      buckets,
 			overview:     o.Overview,
@@ -160,7 +162,7 @@ func New(
 		}.routes(),
 		grants{guard}.routes(),
 		grantChecker{guard}.routes(),
-		namespaces{guard}.routes(),
+		namespaces.routes(),
 		explainer{guard}.routes(),
 		names{state: state, catalog: all.Catalog, access: control}.routes(),
 		policies{accessGuard: guard, pulls: pulls, images: all}.routes(),

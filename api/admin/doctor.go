@@ -52,6 +52,7 @@ type Doctor struct {
 	upstreams    upstreams
 	signers      signers
 	inUse        inUse
+	namespaces   namespaces
 	webhooks     webhooks
 	buckets      Buckets
 	overview     *overview.Overview

@@ -65,36 +65,9 @@ func warnOfSuspended(s *httpguard.Session, findings []client.Finding) {
 	}
 }
 
-// namespacesInUse returns the namespaces that have robots, webhooks, signers or policies. If the state can't be read,
-// other checks report it.
-func (d Doctor) namespacesInUse(stored fsm.Access) map[pattern.Namespace]bool {
-	used := map[pattern.Namespace]bool{}
-	for _, namespace := range stored.RobotNamespaces {
-		used[pattern.Namespace(namespace)] = true
-	}
-
-	hooks, _ := d.webhooks.all.Status()
-	for _, hook := range hooks {
-		used[hook.Namespace] = true
-	}
-
-	allSigners, _ := d.signers.images.Signers.List()
-	for _, signer := range allSigners {
-		used[signer.Namespace()] = true
-	}
-
-	allPolicies, _ := d.state.Policies()
-	for _, policy := range allPolicies {
-		used[policy.Namespace] = true
-	}
-
-	delete(used, "")
-	return used
-}
-
 // checkOwners warns about namespaces that are in use, but have no owner other than a namespace's robot.
 func (d Doctor) checkOwners(stored fsm.Access) []client.Finding {
-	unowned := d.namespacesInUse(stored)
+	unowned, _ := d.namespaces.inUse(stored) // If the state can't be read, other checks report it.
 	for _, grant := range stored.Grants {
 		owned, ok := auth.OwnedNamespace(grant.Right, grant.Pattern)
 		if ok && accounts.NamespaceOfAccount(stored, grant.Subject) == "" {

@@ -7,14 +7,22 @@ import (
 	"math"
 	"slices"
 
+	"pier/api/access/accounts"
 	"pier/api/access/httpguard"
 	"pier/api/client"
+	"pier/fsm"
+	"pier/images"
 	"pier/images/propose"
+	"pier/images/webhook"
 	"pier/internal/pattern"
 )
 
 // namespaces lists, adds and removes namespaces. They have no records: a grant of the owner permission creates one.
-type namespaces struct{ accessGuard }
+type namespaces struct {
+	accessGuard
+	webhooks *webhook.Webhooks
+	signers  *images.Signers
+}
 
 func (ns namespaces) routes() []route {
 	return []route{
@@ -28,12 +36,23 @@ func (ns namespaces) routes() []route {
 func (ns namespaces) list(ctx context.Context, s *httpguard.Session, _ client.None) ([]client.Namespace, error) {
 	owners, ownersErr := ns.accounts.Owners()
 	allPolicies, policiesErr := ns.state.Policies()
-	if err := errors.Join(ownersErr, policiesErr); err != nil {
+	snapshot, accessErr := ns.access.Snapshot()
+	if err := errors.Join(ownersErr, policiesErr, accessErr); err != nil {
 		return nil, err
 	}
 
+	// A namespace that has lost its owners stays in the list for as long as its robots and rules work.
+	names, err := ns.inUse(snapshot.Stored)
+	if err != nil {
+		return nil, err
+	}
+	for name := range owners {
+		names[name] = true
+	}
+
+	activeOwners := accounts.ActiveOwners(s, snapshot)
 	list := []client.Namespace{}
-	for _, name := range slices.Sorted(maps.Keys(owners)) {
+	for _, name := range slices.Sorted(maps.Keys(names)) {
 		if !s.Owns(name) {
 			continue
 		}
@@ -44,7 +63,12 @@ func (ns namespaces) list(ctx context.Context, s *httpguard.Session, _ client.No
 			return nil, err
 		}
 
-		entry := client.Namespace{Name: string(name), Owners: owners[name], Repositories: len(repos)}
+		entry := client.Namespace{
+			Name:         string(name),
+			Owners:       append([]string{}, owners[name]...),
+			ActiveOwners: activeOwners[name],
+			Repositories: len(repos),
+		}
 		for _, policy := range allPolicies {
 			isLowest := policy.Quota > 0 && (entry.Quota == 0 || policy.Quota < entry.Quota)
 			if policy.Pattern == whole && isLowest {
@@ -57,10 +81,37 @@ func (ns namespaces) list(ctx context.Context, s *httpguard.Session, _ client.No
 	return list, nil
 }
 
+// inUse returns the namespaces that have robots, webhooks, signers or policies. If a part of the state can't be read,
+// it returns those that it has found along with the error.
+func (ns namespaces) inUse(stored fsm.Access) (map[pattern.Namespace]bool, error) {
+	used := map[pattern.Namespace]bool{}
+	for _, namespace := range stored.RobotNamespaces {
+		used[pattern.Namespace(namespace)] = true
+	}
+
+	hooks, hooksErr := ns.webhooks.Status()
+	for _, hook := range hooks {
+		used[hook.Namespace] = true
+	}
+
+	allSigners, signersErr := ns.signers.List()
+	for _, signer := range allSigners {
+		used[signer.Namespace()] = true
+	}
+
+	allPolicies, policiesErr := ns.state.Policies()
+	for _, policy := range allPolicies {
+		used[policy.Namespace] = true
+	}
+
+	delete(used, "")
+	return used, errors.Join(hooksErr, signersErr, policiesErr)
+}
+
 func (ns namespaces) add(ctx context.Context, s *httpguard.Session, in client.NamespaceRequest) (client.None, error) {
 	warn := func(owner client.Grant) {
 		ns.adviseOnExistingImages(ctx, s, owner)
-		grantChecker(ns).warnOfNewNamespace(ctx, s, owner)
+		grantChecker{ns.accessGuard}.warnOfNewNamespace(ctx, s, owner)
 	}
 	return client.None{}, ns.accounts.AddNamespace(ctx, s, in, warn)
 }

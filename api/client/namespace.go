@@ -1,17 +1,45 @@
 package client
 
-// Namespace describes a namespace. A namespace exists as long as someone has the `owner` permission on it.
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Namespace describes a namespace. A namespace exists as long as someone has the `owner` permission on it, or it has
+// robots, webhooks, signers or policies of its own.
 type Namespace struct {
 	// Name is the prefix of the namespace's repositories, such as `payments`.
 	Name string `json:"name"`
 	// Owners lists the subjects that have the `owner` permission on exactly this namespace.
 	Owners []string `json:"owners"`
+	// ActiveOwners lists the enabled accounts behind `owners`, as far as Pier knows the members of groups. Callers other
+	// than administrators get the groups instead of their members. It is omitted if there are none.
+	ActiveOwners []string `json:"active_owners,omitempty"`
 	// Repositories is the number of repositories, including those of nested namespaces.
 	Repositories int `json:"repositories"`
 	// Quota is the lowest quota on exactly this namespace, in bytes. It is omitted if there is none.
 	Quota int64 `json:"quota,omitempty"`
 	// Used is how many bytes count against `quota`.
 	Used int64 `json:"used,omitempty"`
+}
+
+// DependsOn reports whether the namespace would have no owner without an account.
+func (n Namespace) DependsOn(account string) bool {
+	only := []string{account}
+	return slices.Equal(n.ActiveOwners, only) || slices.Equal(n.Owners, only) // Version 0.6.0 sends only Owners.
+}
+
+const lostOwnerFormat = "the namespace %s has lost its last owner; name another with " +
+	"`pier access grant SUBJECT owner '%[1]s/**'`"
+
+// LostOwnerWarning returns the warning about a change that has left a namespace without an active owner.
+func LostOwnerWarning(namespace string) string { return fmt.Sprintf(lostOwnerFormat, namespace) }
+
+// ParseLostOwnerWarning returns the namespace in a result of LostOwnerWarning. ok is false for any other text.
+func ParseLostOwnerWarning(text string) (namespace string, ok bool) {
+	namespace, _, _ = strings.Cut(strings.TrimPrefix(text, "the namespace "), " ")
+	return namespace, text == LostOwnerWarning(namespace)
 }
 
 // NamespaceRequest describes a namespace to add.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"pier/api/access/auth"
+	"pier/api/client"
 	"pier/fsm"
 	"pier/internal/pattern"
 )
@@ -44,7 +45,26 @@ func ownerships(s Session, snapshot *Snapshot) map[ownership]bool {
 	return all
 }
 
-// AdviseOnFormerOwners tells the caller how each owner who lost a namespace between two snapshots could still get in.
+// ActiveOwners maps each namespace that the caller manages to the sorted names of the enabled accounts that own it.
+// Only administrators may learn the members of a group, so other callers get the group itself.
+func ActiveOwners(s Session, snapshot *Snapshot) map[pattern.Namespace][]string {
+	owners := map[pattern.Namespace][]string{}
+	for owned := range ownerships(s, snapshot) {
+		isGroup := strings.HasPrefix(owned.holder, fsm.SubjectGroup)
+		if !isGroup || !s.IsAdmin() {
+			owners[owned.namespace] = append(owners[owned.namespace], owned.holder)
+		}
+	}
+
+	for namespace, names := range owners {
+		slices.Sort(names)
+		owners[namespace] = slices.Compact(names)
+	}
+	return owners
+}
+
+// AdviseOnFormerOwners tells the caller which namespaces have lost their last owner between two snapshots, and how each
+// former owner could still get in.
 func (a *Accounts) AdviseOnFormerOwners(s Session, before, after *Snapshot) {
 	var steps []string
 	var affected []pattern.Namespace
@@ -59,7 +79,17 @@ func (a *Accounts) AdviseOnFormerOwners(s Session, before, after *Snapshot) {
 
 	slices.Sort(steps)
 	slices.Sort(affected)
-	a.AdviseOnCredentials(s, slices.Compact(steps), slices.Compact(affected)...)
+	affected = slices.Compact(affected)
+
+	var losses []string
+	remaining := ActiveOwners(s, after)
+	for _, namespace := range affected {
+		if len(remaining[namespace]) == 0 {
+			losses = append(losses, client.LostOwnerWarning(string(namespace)))
+		}
+	}
+
+	a.AdviseOnCredentials(s, append(losses, slices.Compact(steps)...), affected...)
 }
 
 // remainingGrants says how to revoke each grant that a former owner still has in the namespace. Only administrators

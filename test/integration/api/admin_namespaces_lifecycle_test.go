@@ -87,7 +87,7 @@ func TestAddNamespaceValidatesAndStoresOwnerAndQuota(t *testing.T) {
 		wantWarning(t, f.Admin(client.AddGrant.Path, grant), "pier robot rotate web-old")
 
 		list := apitest.Decode[[]client.Namespace](f.Fixture, f.Do("GET", "/api/v1/namespaces", nil, f.As("bob")))
-		if got := fmt.Sprint(list); got != "[{shop [bob] 0 0 0} {web [alice bob] 0 1024 0}]" {
+		if got := fmt.Sprint(list); got != "[{shop [bob] [bob] 0 0 0} {web [alice bob] [alice bob] 0 1024 0}]" {
 			t.Errorf("bob's namespaces are %s, want shop, and web with two owners and a quota of 1024", got)
 		}
 	})

@@ -182,6 +182,9 @@ func (o *applyOptions) planAll() (changes []apply.Change, _ error) {
 
 // apply makes the changes that bring the cluster in line with the files.
 func (o *applyOptions) apply() error {
+	warnOfLostOwners := o.postponeLostOwners()
+	defer warnOfLostOwners()
+
 	changes, err := o.planAll()
 	if err != nil {
 		return err

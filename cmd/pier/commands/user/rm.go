@@ -54,6 +54,8 @@ func accountRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 		changes = append(changes, cli.Removes("grant", grant.Subject+" "+grant.Right+" "+grant.Pattern)...)
 	}
 
+	details = append(describeLostOwners(s, account.Name), details...) // A question shows only the first details.
+
 	// An unreadable list must not keep anyone from revoking access.
 	lists, err := cli.Call(s, client.ListInUse, client.None{})
 	if err != nil {
@@ -74,4 +76,20 @@ func accountRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 		Changes:    changes,
 		Incomplete: err != nil,
 	}, nil
+}
+
+// describeLostOwners names the namespaces that have no other owner than an account.
+func describeLostOwners(s *cli.Session, account string) []string {
+	namespaces, err := cli.Call(s, client.ListNamespaces, client.None{})
+	if err != nil {
+		s.Warn("can't tell whether a namespace would lose its last owner: " + err.Error())
+	}
+
+	var lines []string
+	for _, namespace := range namespaces {
+		if namespace.DependsOn(account) {
+			lines = append(lines, "the namespace "+namespace.Name+" would lose its last owner")
+		}
+	}
+	return lines
 }
