@@ -90,6 +90,9 @@ type API struct {
 	conns    *connections
 	ui       *ui.UI // nil without a web UI
 
+	// isLeaderless is the value of each request's Info.IsLeaderless.
+	isLeaderless func() bool
+
 	// These limit how often the log makes each of its two suggestions for a proxy.
 	trustHint, hostHint rate.Sometimes
 	monitoringFaults    logqueue.Repeats
@@ -142,6 +145,7 @@ func New(
 		transfers:  newTransfers(),
 		handshakes: newHandshakeWatch(cfg.Outcomes),
 	}
+	a.isLeaderless = func() bool { return imgs.Log.Leaderless() > 0 && state.Halted() == nil }
 	a.conns.shed = a.shedTransfer
 	a.conns.outcomes = cfg.Outcomes
 

@@ -29,6 +29,7 @@ func (a *API) track(operator bool, next http.Handler) http.Handler {
 		info, r := request.New(w, r, request.BodyIdle, operator)
 		info.Address = a.access.Address(r)
 		info.Source = limits.SourceKey(info.Address)
+		info.IsLeaderless = a.isLeaderless
 		w.Header().Set(request.HeaderID, info.ID)
 		a.metrics.open.Inc()
 

@@ -18,7 +18,7 @@ const RepairAdvice = "if a majority of the cluster's nodes are running, " + Rejo
 
 // These errors mean that this node can't serve a read or commit a command.
 var (
-	ErrNoQuorum  = errors.New("this node reaches no majority of the cluster")
+	ErrNoQuorum  = model.ErrNoQuorum
 	ErrBehind    = errors.New("this node is still catching up with the others")
 	ErrNotMember = errors.New("this node is not a member of the cluster: it was removed, or has not joined yet")
 )

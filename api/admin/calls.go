@@ -15,6 +15,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/request"
+	"pier/cluster"
 	"pier/images/propose"
 	"pier/internal/jsonlimit"
 	"pier/internal/limits"
@@ -92,10 +93,21 @@ func (e *endpoint) serve(a *Admin, w http.ResponseWriter, r *http.Request) error
 	}
 
 	response, err := e.receive(a, r, s)
+	markIfStale(w, s.Stale)
 	if err != nil {
 		return a.access.Challenge(r, withoutSecrets(err), required)
 	}
 	return request.WriteJSON(w, response)
+}
+
+// markIfStale tells the client that something which the response lacks may exist after all. stale may be nil.
+func markIfStale(w http.ResponseWriter, stale error) {
+	switch {
+	case errors.Is(stale, cluster.ErrBehind):
+		w.Header().Set(model.HeaderStale, model.StaleBehind)
+	case stale != nil:
+		w.Header().Set(model.HeaderStale, model.StaleNoQuorum)
+	}
 }
 
 // authorize checks that the sender of r may make a call, and returns the sender's session. It also returns the required

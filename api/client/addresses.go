@@ -64,7 +64,7 @@ func (d nodeDialer) choose(ctx context.Context, ips []string, port string) strin
 
 // probe returns the status with which the node at an address answers the readiness probe, or 0 if it doesn't.
 func (d nodeDialer) probe(ctx context.Context, address string) int {
-	transport := d.login.transport()
+	transport := d.login.Transport()
 	transport.DisableKeepAlives = true
 	transport.TLSHandshakeTimeout = probeTimeout
 	transport.DialContext = func(_ context.Context, network, _ string) (net.Conn, error) {

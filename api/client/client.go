@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"pier/internal/model"
 )
 
 const (
@@ -42,6 +44,8 @@ type Options struct {
 	Lookup func(ctx context.Context, host string) ([]string, error)
 	// Warn is called with the text of each Warning header in a response. It may be nil.
 	Warn func(text string)
+	// NoteStale is called with the value of model.HeaderStale in each response, even if it is empty. It may be nil.
+	NoteStale func(reason string)
 	// ReadTimeout limits each call that is declared as a Read. Zero means no limit.
 	ReadTimeout time.Duration
 }
@@ -58,6 +62,7 @@ type Client struct {
 	// auth is nil if the client has no token or secret to authenticate with.
 	auth        *tokenCache
 	warn        func(text string)
+	noteStale   func(reason string)
 	readTimeout time.Duration
 }
 
@@ -82,7 +87,7 @@ func newServerClient(opts Options) *Client {
 		baseURL = "http://" + baseURL
 	}
 
-	transport := opts.Login.transport()
+	transport := opts.Login.Transport()
 	transport.DialContext = opts.Dial
 	transport.MaxIdleConnsPerHost = maxIdleConns
 	if opts.Lookup != nil {
@@ -94,6 +99,7 @@ func newServerClient(opts Options) *Client {
 		address:     baseURL,
 		http:        &http.Client{Transport: transport, CheckRedirect: refuseRedirect},
 		warn:        opts.Warn,
+		noteStale:   opts.NoteStale,
 		readTimeout: opts.ReadTimeout,
 	}
 	if opts.Login.Token != "" {
@@ -120,6 +126,7 @@ func newSocketClient(opts Options) *Client {
 		http:        &http.Client{Transport: transport},
 		usesSocket:  true,
 		warn:        opts.Warn,
+		noteStale:   opts.NoteStale,
 		readTimeout: opts.ReadTimeout,
 	}
 }
@@ -185,20 +192,34 @@ func (c *Client) send(
 func (c *Client) do(req *http.Request) (*http.Response, error) {
 	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, c.connectionError(err)
+		return nil, Unreachable(c.connectionError(err))
 	}
 
-	for _, header := range resp.Header.Values("Warning") {
-		text, err := strconv.Unquote(strings.TrimPrefix(header, "299 - "))
-		if err == nil && c.warn != nil {
+	for _, text := range Warnings(resp.Header) {
+		if c.warn != nil {
 			c.warn(text)
 		}
 	}
 
+	if c.noteStale != nil {
+		c.noteStale(resp.Header.Get(model.HeaderStale))
+	}
+
 	if resp.StatusCode/100 != 2 {
-		return nil, responseError(resp)
+		return nil, ReadError(resp)
 	}
 	return resp, nil
+}
+
+// Warnings returns the texts of a response's Warning headers.
+func Warnings(header http.Header) []string {
+	var texts []string
+	for _, value := range header.Values("Warning") {
+		if text, err := strconv.Unquote(strings.TrimPrefix(value, "299 - ")); err == nil {
+			texts = append(texts, text)
+		}
+	}
+	return texts
 }
 
 // decode reads and closes the response body, and decodes it as JSON into out unless out is nil.
@@ -207,7 +228,7 @@ func decode(resp *http.Response, out any) error {
 
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResultSize))
 	if err != nil {
-		return fmt.Errorf("read the node's response: %w", err)
+		return Unreachable(fmt.Errorf("read the node's response: %w", err))
 	}
 	if out == nil {
 		return nil
@@ -246,16 +267,16 @@ func (c *Client) connectionError(err error) error {
 	}
 }
 
-// responseError converts an error response to an *Error, and closes its body. For status 500, it appends the request ID
+// ReadError converts an error response to an *Error, and closes its body. For status 500, it appends the request ID
 // to the message, so that the user can find the cause in the node's log.
-func responseError(resp *http.Response) error {
+func ReadError(resp *http.Response) *Error {
 	defer func() { _ = resp.Body.Close() }()
 
 	// The raw body is the fallback for responses that aren't in the API's error format, such as a proxy's error page.
 	data, _ := io.ReadAll(io.LimitReader(resp.Body, maxResponseSize))
 	apiErr := &Error{
 		Status:  resp.StatusCode,
-		Code:    "UNKNOWN",
+		Code:    codeOfStatus(resp.StatusCode),
 		Message: fmt.Sprintf("%d: %.200s", resp.StatusCode, bytes.TrimSpace(data)),
 	}
 
@@ -266,7 +287,8 @@ func responseError(resp *http.Response) error {
 		} `json:"errors"`
 	}
 	err := json.Unmarshal(data, &body)
-	if err == nil && len(body.Errors) > 0 {
+	apiErr.IsForeign = err != nil || len(body.Errors) == 0
+	if !apiErr.IsForeign {
 		first := body.Errors[0]
 		detail, _ := first.Detail.(map[string]any)
 
@@ -274,6 +296,8 @@ func responseError(resp *http.Response) error {
 		apiErr.Message = first.Message
 		apiErr.Setting, _ = detail["setting"].(string)
 		apiErr.AwaitsScan = detail["awaits_scan"] == true || detail["awaitsScan"] == true
+		apiErr.Rule, _ = detail["rule"].(string)
+		apiErr.NoQuorum = detail["no_quorum"] == true || (first.Code == "UNAVAILABLE" && namesQuorum(first.Message))
 	}
 
 	requestID := resp.Header.Get("X-Request-Id")
@@ -295,7 +319,8 @@ func statusOf(err error) int {
 type Error struct {
 	// Status is the HTTP status code.
 	Status int
-	// Code is the machine-readable error code, or UNKNOWN if the response wasn't in the API's error format.
+	// Code is the machine-readable error code, or UNKNOWN if the response wasn't in the API's error format. A proxy's
+	// status 502, 503 or 504 counts as UNAVAILABLE.
 	Code string
 	// Message is the human-readable explanation.
 	Message string
@@ -304,9 +329,18 @@ type Error struct {
 	Setting string
 	// AwaitsScan is true if a release gate has refused a tag, and the same request may succeed after the next scan.
 	AwaitsScan bool
+	// Rule names the policy rule that has refused the request, such as "quota". It is empty for other errors.
+	Rule string
+	// NoQuorum is true if the request has failed because the node reaches no majority of its cluster.
+	NoQuorum bool
+	// IsForeign is true if the response wasn't in the API's error format, so that it probably comes from a proxy.
+	IsForeign bool
 }
 
 func (e *Error) Error() string { return e.Message }
+
+// Is makes the error match model.ErrNoQuorum if NoQuorum is set.
+func (e *Error) Is(target error) bool { return e.NoQuorum && target == model.ErrNoQuorum }
 
 // StatusCode returns the HTTP status code. It lets other packages inspect the error without importing this one.
 func (e *Error) StatusCode() int { return e.Status }

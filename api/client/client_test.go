@@ -71,10 +71,10 @@ func TestErrorResponsesBecomeReadableErrors(t *testing.T) {
 		// The server may be given without its scheme and with a slash at the end.
 		c := New(Options{Dial: lan.DialContext, Server: strings.TrimPrefix(server, "http://") + "/"})
 		for body, want := range map[string]Error{
-			`{"errors":[{"code":"C","message":"why"}]}`: {409, "C", "why", "", false},
-			`{"errors":[]}`: {409, "UNKNOWN", `409: {"errors":[]}`, "", false},
-			" proxy page\n": {409, "UNKNOWN", "409: proxy page", "", false},
-			"":              {409, "UNKNOWN", "409: ", "", false},
+			`{"errors":[{"code":"C","message":"why"}]}`: {Status: 409, Code: "C", Message: "why"},
+			`{"errors":[]}`: {Status: 409, Code: "UNKNOWN", Message: `409: {"errors":[]}`, IsForeign: true},
+			" proxy page\n": {Status: 409, Code: "UNKNOWN", Message: "409: proxy page", IsForeign: true},
+			"":              {Status: 409, Code: "UNKNOWN", Message: "409: ", IsForeign: true},
 		} {
 			answer = body
 			var got *Error

@@ -180,9 +180,9 @@ func (c *Client) Certified(ctx context.Context) (user string, err error) {
 // response.
 const connectTimeout = 10 * time.Second
 
-// transport returns an HTTP transport that trusts l.CA in addition to the system's CAs, and presents the client
+// Transport returns an HTTP transport that trusts l.CA in addition to the system's CAs, and presents the client
 // certificate if there is one.
-func (l Login) transport() *http.Transport {
+func (l Login) Transport() *http.Transport {
 	tlsConfig := &tls.Config{}
 
 	// Loading the system's CAs takes longer than running most pier commands, so do it here only if a CA has to be added

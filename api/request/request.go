@@ -56,6 +56,8 @@ type Info struct {
 	Delivered func() int64
 	// OnPushOrPull is called by BeginPushOrPull. It may be nil.
 	OnPushOrPull func()
+	// IsLeaderless reports whether the node works, but knows no leader. It may be nil.
+	IsLeaderless func() bool
 
 	// Caller identifies the client in logs. Don't use it for authorization, which requires an httpguard.Session.
 	Caller auth.Caller
@@ -190,7 +192,7 @@ func (info *Info) Fail(r *http.Request, err error) {
 	if info.Answered() {
 		panic(http.ErrAbortHandler)
 	}
-	response.Write(info)
+	response.NoteQuorum(err, info.IsLeaderless).Write(info)
 }
 
 // RecordError notes for the log and the metrics that the request has ended with err. It returns the response, which the

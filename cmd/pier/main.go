@@ -69,26 +69,37 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 
-	code, err := cli.ExitStatus(ctx, execute(ctx, root, args))
-	if err == nil {
-		return code
+	if replacement := cli.Replacement(root, args); replacement != "" {
+		fmt.Fprintf(stderr, "warning: this form of the command is deprecated; use `%s`\n", replacement)
 	}
+	args = cli.ExpandAlias(root, args)
 
-	fmt.Fprintln(stderr, "pier:", redact.Secrets(disk.NameUser(err).Error()))
-	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Status == http.StatusServiceUnavailable {
-		fmt.Fprintln(stderr, "run `pier doctor` to see what is wrong")
+	code, err := cli.ExitStatus(ctx, execute(ctx, root, args))
+	message := printError(stderr, err)
+	if cli.WantsJSON(root, args) {
+		cli.PrintFailure(stderr, code, err, message)
 	}
 
 	return code
 }
 
-// execute runs the command that args name.
-func execute(ctx context.Context, root *cobra.Command, args []string) error {
-	if replacement := cli.Replacement(root, args); replacement != "" {
-		fmt.Fprintf(root.ErrOrStderr(), "warning: this form of the command is deprecated; use `%s`\n", replacement)
+// printError prints the error of a command, and returns its message without secrets. It does nothing if err is nil.
+func printError(stderr io.Writer, err error) (message string) {
+	if err == nil {
+		return ""
 	}
 
-	args = cli.ExpandAlias(root, args)
+	message = redact.Secrets(disk.NameUser(err).Error())
+	fmt.Fprintln(stderr, "pier:", message)
+	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Status == http.StatusServiceUnavailable {
+		fmt.Fprintln(stderr, "run `pier doctor` to see what is wrong")
+	}
+
+	return message
+}
+
+// execute runs the command that args name.
+func execute(ctx context.Context, root *cobra.Command, args []string) error {
 	if err := cli.CheckFlags(root, args); err != nil {
 		return err
 	}

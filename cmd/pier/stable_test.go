@@ -96,6 +96,7 @@ func TestJSONFieldsAreStable(t *testing.T) {
 	if dryRun := source.cli.Scope().Lookup("dryRun"); dryRun != nil {
 		record("any dry run without a preview", dryRun.Type())
 	}
+	record("any failure", source.cli.Scope().Lookup("Failure").Type())
 
 	golden.Grows(t, "json", inventory, *update)
 }

@@ -119,7 +119,7 @@ func classifyPull(err error) error {
 	switch {
 	case status == http.StatusNotFound:
 		return fs.ErrNotExist
-	case status >= http.StatusInternalServerError:
+	case status >= http.StatusInternalServerError && !errors.Is(err, model.ErrNoQuorum):
 		return err
 	}
 	return classify(err)

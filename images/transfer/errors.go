@@ -90,7 +90,8 @@ func classify(err error) error {
 	}
 
 	status := statusOf(err)
-	if status/100 == 4 && status != http.StatusUnauthorized {
+	affectsAllImages := status == http.StatusUnauthorized || errors.Is(err, model.ErrNoQuorum)
+	if status/100 == 4 && !affectsAllImages {
 		return err
 	}
 	return fatalError{err}

@@ -14,6 +14,9 @@ const MajorityRemedy = "check the network between the nodes, because the others 
 	"run `pier cluster recover` on the one left with the newest state (`--dry-run` shows it), " +
 	"and `pier cluster rejoin` on the others"
 
+// ErrNoQuorum means that a node can't get the agreement of a majority of the voters.
+var ErrNoQuorum = errors.New("this node reaches no majority of the cluster")
+
 // ErrUnavailable means that the cluster can't serve a request at the moment. Every *UnavailableError matches it.
 var ErrUnavailable = errors.New("not available at the moment")
 

@@ -37,7 +37,7 @@ var arrows = map[string][]string{
 	"api/certs/acme":     {},
 	"api/access/auth":    {},
 	"api/access/sso":     {"api/access/auth", "api/client"},
-	"api/apierr":         {"blobsync", "cluster", "fsm", "images", "images/mirror", "images/webhook"},
+	"api/apierr":         {"blobsync", "cluster", "fsm", "images", "images/mirror", "images/remote", "images/webhook"},
 	"api/request":        {"api/apierr", "api/access/auth"},
 	"api/access/accounts": {
 		"api/access/auth", "api/access/sso", "api/client", "fsm", "images", "images/mirror", "images/propose",

@@ -111,7 +111,7 @@ func FindListed[In, T any](
 
 // NotListed returns the error for an unknown name, which refers to the ls command next to cmd.
 func NotListed(cmd *cobra.Command, noun, name string) error {
-	return fmt.Errorf("no such %s: %s; `%s ls` lists them", noun, name, cmd.Parent().CommandPath())
+	return NoSuchName("no such %s: %s; `%s ls` lists them", noun, name, cmd.Parent().CommandPath())
 }
 
 // Confirmed reports whether Confirm will proceed without showing the effect, so that a command needn't look it up.

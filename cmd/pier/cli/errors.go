@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/model"
 )
 
 // These are the exit codes of unsuccessful commands.
@@ -51,6 +52,10 @@ func ExitStatus(ctx context.Context, err error) (int, error) {
 		return ExitInterrupted, errors.New("interrupted")
 	}
 
+	if errors.Is(err, model.ErrNoQuorum) {
+		return ExitNoQuorum, err
+	}
+
 	return ExitFailure, err
 }
 
@@ -75,7 +80,7 @@ func OrInterrupted(cmd *cobra.Command, err error, advice string) error {
 // IsPermanent reports whether the node has rejected a request for a reason that retrying won't fix.
 func IsPermanent(err error) bool {
 	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && refusal.Status/100 == 4 && refusal.Status != http.StatusTooManyRequests
+	return ok && refusal.Status/100 == 4 && refusal.Status != http.StatusTooManyRequests && !refusal.NoQuorum
 }
 
 // isUnknownField reports whether a node refused a request because of a field that its version doesn't have.

@@ -33,21 +33,26 @@ func CheckFlags(root *cobra.Command, args []string) error {
 		return nil
 	}
 
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	flags.SetOutput(io.Discard)
-	flags.SetNormalizeFunc(cmd.Flags().GetNormalizeFunc())
-	flags.AddFlagSet(cmd.Flags())
-	flags.AddFlagSet(cmd.InheritedFlags())
-
 	var mistake error
 	given := map[string]string{}
-	_ = flags.ParseAll(rest, func(flag *pflag.Flag, value string) error {
+	_ = flagsOf(cmd).ParseAll(rest, func(flag *pflag.Flag, value string) error {
 		mistake = checkFlagValue(flag, value, given)
 		given[flag.Name] = value
 		return mistake
 	})
 
 	return mistake
+}
+
+// flagsOf returns a silent parser for all flags that a command accepts.
+func flagsOf(cmd *cobra.Command) *pflag.FlagSet {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	flags.SetNormalizeFunc(cmd.Flags().GetNormalizeFunc())
+	flags.AddFlagSet(cmd.Flags())
+	flags.AddFlagSet(cmd.InheritedFlags())
+
+	return flags
 }
 
 // checkFlagValue checks one occurrence of a flag. given has the values of the flags that precede it.

@@ -85,7 +85,8 @@ func (s *Session) SavedLogin() (client.Login, error) {
 
 	login, ok := s.Logins[s.Server]
 	if !ok {
-		return client.Login{}, fmt.Errorf("not logged in to %s; run `pier auth login`", s.Server)
+		message := "not logged in to " + s.Server + "; run `pier auth login`"
+		return client.Login{}, &client.Error{Status: http.StatusUnauthorized, Code: "UNAUTHORIZED", Message: message}
 	}
 
 	return login, nil

@@ -5,6 +5,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/spf13/cobra"
 
@@ -32,6 +33,10 @@ type Session struct {
 	token string
 	// isLastLogin is true if the user has named no node, and Server is that of the most recent login.
 	isLastLogin bool
+	// isClient is true if the command must reach the registry as Docker would. See PrepareAsClient.
+	isClient bool
+	// stale holds the value of model.HeaderStale in the latest response, as a string.
+	stale atomic.Value
 	// Warn prints a warning on standard error, unless the same warning was printed before.
 	Warn func(text string)
 }
@@ -60,6 +65,7 @@ func (s *Session) prepare(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	cmd.RunE = s.doubtStaleMisses(cmd.RunE)
 	if s.isLastLogin {
 		cmd.RunE = s.explainLastLogin(cmd.RunE)
 	}
@@ -182,10 +188,7 @@ func (s *Session) RequireServer() error {
 // Client returns an admin API client for the node that chooseNode has selected. Its reads give up after readTimeout.
 // Prefer Call, unless the client is passed on or polls the node.
 func (s *Session) Client() *client.Client {
-	login := s.Logins[s.Server]
-	if s.token != "" {
-		login = client.Login{Robot: client.AnyAccount, Token: s.token, CA: login.CA}
-	}
+	login := s.login()
 	login.CA += "\n" + InstalledCA(s.Server)
 
 	return client.New(client.Options{
@@ -193,8 +196,18 @@ func (s *Session) Client() *client.Client {
 		Server:      s.Server,
 		Login:       login,
 		Warn:        s.Warn,
+		NoteStale:   func(reason string) { s.stale.Store(reason) },
 		ReadTimeout: readTimeout,
 	})
+}
+
+// login returns the credentials for the selected server. PIER_TOKEN takes precedence over a saved login.
+func (s *Session) login() client.Login {
+	login := s.Logins[s.Server]
+	if s.token != "" {
+		return client.Login{Robot: client.AnyAccount, Token: s.token, CA: login.CA}
+	}
+	return login
 }
 
 // Group returns a parent command whose subcommands all share the session.

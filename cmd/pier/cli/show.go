@@ -87,7 +87,11 @@ func wantOneEntry(list *cobra.Command, count int) error {
 		return nil
 	}
 
-	return fmt.Errorf("show -o json prints one entry, but %d match; `%s -o json` lists them", count, list.CommandPath())
+	const format = "show -o json prints one entry, but %d match; `%s -o json` lists them"
+	if count == 0 {
+		return NoSuchName(format, count, list.CommandPath())
+	}
+	return fmt.Errorf(format, count, list.CommandPath())
 }
 
 // showEntries prints all fields of the entries that have the wanted key. There can be several, such as the grants of
@@ -109,7 +113,7 @@ func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
 		entries = withValue(entries, "namespace", flag.Value.String())
 	}
 	if len(entries) == 0 {
-		return fmt.Errorf("there is no entry with the %s %q; `%s` lists them", key.field, wanted, list.CommandPath())
+		return NoSuchName("there is no entry with the %s %q; `%s` lists them", key.field, wanted, list.CommandPath())
 	}
 
 	if out.Format == "json" {

@@ -286,6 +286,7 @@ func (r *runner) withCounts(ctx context.Context, result Result, image, attachmen
 	if err != nil {
 		result.Status = Failed
 		result.Error = "the report is attached, but its findings can't be counted: " + err.Error()
+		result.NoQuorum = errors.Is(err, model.ErrNoQuorum)
 		return result
 	}
 
@@ -308,6 +309,7 @@ func (r *runner) fail(ctx context.Context, target client.ScanTarget, cause error
 
 	result := resultFor(target, Failed)
 	result.Error = privateReason(cause)
+	result.NoQuorum = errors.Is(cause, model.ErrNoQuorum)
 	r.OnResult(result)
 
 	_, err := r.attach(ctx, target, client.ScanResult{

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/internal/model"
 )
 
 // requestTimeout limits each exchange with the registry, other than the download of an image.
@@ -83,6 +84,8 @@ type Result struct {
 	// Findings is set for the statuses Scanned and Current, and Error for Failed.
 	Findings *client.ScanCounts `json:"findings,omitempty"`
 	Error    string             `json:"error,omitempty"`
+	// NoQuorum is true if the scan has failed because the cluster has no quorum.
+	NoQuorum bool `json:"-"`
 }
 
 func resultFor(t client.ScanTarget, status Status) Result {
@@ -294,5 +297,6 @@ func statusOf(err error) int {
 // affectsAllImages reports whether a request has failed because of the registry or the credentials.
 func affectsAllImages(err error) bool {
 	status := statusOf(err)
-	return err != nil && (status/100 != 4 || status == http.StatusUnauthorized)
+	isAboutOneImage := status/100 == 4 && status != http.StatusUnauthorized && !errors.Is(err, model.ErrNoQuorum)
+	return err != nil && !isAboutOneImage
 }

@@ -21,11 +21,15 @@ func newInventory(s *cli.Session) *cobra.Command {
 		Long: "The inventory has all accounts, tokens, grants, identity providers, trust rules, signers, policies,\n" +
 			"upstreams, webhooks, invites, nodes and CAs. It shows no secrets. An entry's revision grows with each\n" +
 			"change, so a comparison with an earlier inventory also reveals a replaced password.\n\n" +
-			"The exit code is 1 if the inventory is incomplete, for example because a node doesn't respond.",
+			"The exit code is 1 if the inventory is incomplete, for example because a node doesn't respond, and\n" +
+			"4 if the cluster has no quorum.",
 		Example: "  pier access inventory\n  pier access inventory -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			inventory, err := cli.CallAndPrint(s, client.GetInventory, client.None{}, printInventory)
+			if err == nil && s.LacksQuorum() {
+				return &cli.ExitError{Code: cli.ExitNoQuorum}
+			}
 			return cli.ExitUnless(len(inventory.Missing) == 0, cli.ExitFailure, err)
 		},
 	})

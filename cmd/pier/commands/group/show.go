@@ -2,7 +2,6 @@ package group
 
 import (
 	"cmp"
-	"fmt"
 	"io"
 	"slices"
 
@@ -38,7 +37,8 @@ func showGroup(s *cli.Session, args []string) error {
 		known = append(known, g.Name)
 	}
 
-	return fmt.Errorf("no group %q%s", name, cmp.Or(config.DidYouMean(name, known), "; `pier group ls` lists the groups"))
+	hint := cmp.Or(config.DidYouMean(name, known), "; `pier group ls` lists the groups")
+	return cli.NoSuchName("no group %q%s", name, hint)
 }
 
 func printGroup(w io.Writer, g client.Group) {

@@ -3,11 +3,13 @@ package health
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"pier/cmd/pier/cli"
+	"pier/internal/model"
 )
 
 // New returns the `pier health` command.
@@ -20,7 +22,7 @@ func New() *cobra.Command {
 		Short: "Check whether a node can serve pulls",
 		Long: "With --push, the node must also accept pushes.\n\n" +
 			"The exit code is 0 if the node is ready, and 1 if it isn't or doesn't respond. Unlike other checks,\n" +
-			"this one never exits with 3, because Docker's HEALTHCHECK defines only 0 and 1.",
+			"this one never exits with 3 or 4, because Docker's HEALTHCHECK defines only 0 and 1.",
 		Example: "  pier health\n  pier health --push --data-dir /data",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -42,7 +44,11 @@ func checkHealth(s *cli.Session, push bool) error {
 	ctx, cancel := context.WithTimeout(s.Context(), 5*time.Second)
 	defer cancel()
 
-	if err := s.Client().Health(ctx, push); err != nil {
+	err := s.Client().Health(ctx, push)
+	if errors.Is(err, model.ErrNoQuorum) {
+		return &cli.ExitError{Code: cli.ExitFailure, Err: err}
+	}
+	if err != nil {
 		return err
 	}
 

@@ -240,7 +240,7 @@ func listInUse(s *cli.Session, args []string) error {
 
 	i := slices.IndexFunc(all, func(l client.InUseList) bool { return l.Name == args[0] })
 	if i < 0 {
-		return fmt.Errorf("there is no in-use list named %s; `pier image in-use ls` shows the lists", args[0])
+		return cli.NoSuchName("there is no in-use list named %s; `pier image in-use ls` shows the lists", args[0])
 	}
 
 	return s.Print(all[i], func(w io.Writer) {

@@ -59,7 +59,8 @@ func deleteImages(s *cli.Session, args []string) error {
 	}
 
 	if len(found.names) == 0 {
-		return fmt.Errorf("no image matches %s; `pier image ls` lists the images of a repository", strings.Join(args, " "))
+		return cli.NoSuchImage("no image matches %s; `pier image ls` lists the images of a repository",
+			strings.Join(args, " "))
 	}
 
 	var repos []string

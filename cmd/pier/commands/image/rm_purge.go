@@ -149,7 +149,7 @@ func purgeRequests(s *cli.Session, args []string) ([]client.PurgeRequest, error)
 			return nil, err
 		}
 		if len(found) == 0 {
-			return nil, fmt.Errorf("no image matches %s; `pier image ls` and `pier trash ls` list the images", arg)
+			return nil, cli.NoSuchImage("no image matches %s; `pier image ls` and `pier trash ls` list the images", arg)
 		}
 
 		for _, request := range found {

@@ -97,11 +97,11 @@ func chooseMove(moves []client.Move, to string) (client.Move, error) {
 		return client.Move{}, errors.New("the tag has had no other image before this one; " +
 			"`pier image history` lists its images, and --to chooses one")
 	case i < 0:
-		return client.Move{}, fmt.Errorf("the tag had no image that matches %s; "+
+		return client.Move{}, cli.NoSuchImage("the tag had no image that matches %s; "+
 			"`pier image history` lists its earlier images",
 			to)
 	case moves[i].Gone:
-		return client.Move{}, fmt.Errorf("image %s is gone permanently; "+
+		return client.Move{}, cli.NoSuchImage("image %s is gone permanently; "+
 			"`pier image history` shows which images can be restored",
 			cli.ShortDigest(moves[i].Digest))
 	}

@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -42,7 +41,7 @@ func unsetRules(s *cli.Session, pattern string, scope policyScope, rules []strin
 
 	exists := slices.ContainsFunc(policies, func(p client.Policy) bool { return p.Pattern == pattern })
 	if !exists {
-		return fmt.Errorf("no policy has the pattern %s; `pier policy ls` lists the policies", pattern)
+		return cli.NoSuchName("no policy has the pattern %s; `pier policy ls` lists the policies", pattern)
 	}
 
 	return changePolicy(s, client.PolicyTest{Policy: request}, "changed")

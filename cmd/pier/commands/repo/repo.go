@@ -2,8 +2,6 @@
 package repo
 
 import (
-	"fmt"
-
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -26,7 +24,7 @@ func findRepository(s *cli.Session, name string) (client.Repository, error) {
 		return client.Repository{}, err
 	}
 	if len(repos) != 1 {
-		return client.Repository{}, fmt.Errorf("there is no repository %s; `pier repo ls` lists the repositories", name)
+		return client.Repository{}, cli.NoSuchName("there is no repository %s; `pier repo ls` lists the repositories", name)
 	}
 
 	return repos[0], nil

@@ -85,7 +85,7 @@ func findImages(s *cli.Session, request client.FindRequest) error {
 	}
 
 	if request.Pattern != "" && !request.InUse && found.Searched.Images == 0 {
-		return fmt.Errorf("no image matches %s; name a repository, or a pattern such as 'prod/**'", request.Pattern)
+		return cli.NoSuchImage("no image matches %s; name a repository, or a pattern such as 'prod/**'", request.Pattern)
 	}
 
 	// A repository's name in the place of TEXT finds nothing, which must not pass for an all-clear.

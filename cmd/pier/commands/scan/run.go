@@ -48,6 +48,8 @@ type scanOptions struct {
 	unknown int
 	// nameWidth is the width of the first column. Results are printed as they arrive, so it grows with the names.
 	nameWidth int
+	// lackedQuorum is true if a scan has failed because the cluster had no quorum.
+	lackedQuorum bool
 }
 
 func newRun() *cobra.Command {
@@ -207,6 +209,7 @@ func (o *scanOptions) chooseScanner() error {
 // record counts and prints the result for one image.
 func (o *scanOptions) record(result scan.Result) {
 	o.statuses[result.Status]++
+	o.lackedQuorum = o.lackedQuorum || result.NoQuorum
 
 	if o.threshold.FailOn != "" && result.Findings != nil {
 		o.judge(result.Findings)
@@ -322,6 +325,8 @@ func (o *scanOptions) verdict(skipped scan.Skipped) error {
 	}
 
 	switch {
+	case o.lackedQuorum:
+		return &cli.ExitError{Code: cli.ExitNoQuorum, Err: errors.New(strings.Join(problems, "\npier: "))}
 	case len(problems) > 0:
 		return errors.New(strings.Join(problems, "\npier: "))
 	case o.rejected > 0:

@@ -71,6 +71,8 @@ type restoreResult struct {
 type restoreFailure struct {
 	Name   string `json:"name"`
 	Reason string `json:"reason"`
+
+	cause error // gives the command its error code
 }
 
 func (r *restoration) parse(args []string, since string) error {
@@ -129,7 +131,7 @@ func (r *restoration) run() error {
 	failures := r.failures()
 	printErr := r.session.Print(r.result, r.printResult)
 
-	return errors.Join(failures, restoreErr, printErr)
+	return errors.Join(restoreErr, failures, printErr)
 }
 
 // describe says what the restore would do. It asks if a repository comes back public, or would lose untagged
@@ -199,20 +201,20 @@ func (r *restoration) failures() error {
 
 	for _, img := range r.args {
 		if !r.matched[img] {
-			r.fail(img, reason+"; `pier trash ls` lists what can be restored")
+			r.fail(img, cli.NoSuchImage("%s; `pier trash ls` lists what can be restored", reason))
 		}
 	}
 
 	var errs []error
 	for _, failure := range r.result.Failed {
-		errs = append(errs, fmt.Errorf("can't restore %s: %s", failure.Name, failure.Reason))
+		errs = append(errs, fmt.Errorf("can't restore %s: %w", failure.Name, failure.cause))
 	}
 
 	return errors.Join(errs...)
 }
 
-func (r *restoration) fail(img cli.Image, reason string) {
-	r.result.Failed = append(r.result.Failed, restoreFailure{Name: img.String(), Reason: reason})
+func (r *restoration) fail(img cli.Image, cause error) {
+	r.result.Failed = append(r.result.Failed, restoreFailure{Name: img.String(), Reason: cause.Error(), cause: cause})
 }
 
 // find returns the entries of the trash that the arguments select. Of several deleted repositories with the same name,
@@ -432,7 +434,7 @@ func (r *restoration) restoreBatch(repo string, batch []client.Deleted) error {
 
 	for _, entry := range batch {
 		if reason, failed := reasons[entry.Tag]; failed {
-			r.fail(deletedImage(entry), reason)
+			r.fail(deletedImage(entry), errors.New(reason))
 		} else {
 			r.result.Restored = append(r.result.Restored, deletedImage(entry).String())
 		}
@@ -473,7 +475,7 @@ func (r *restoration) record(name cli.Image, err error) error {
 		return err
 	}
 
-	r.fail(name, err.Error())
+	r.fail(name, err)
 	return nil
 }
 

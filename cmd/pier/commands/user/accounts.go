@@ -1,7 +1,6 @@
 package user
 
 import (
-	"fmt"
 	"slices"
 
 	"pier/api/client"
@@ -27,7 +26,7 @@ func FindAccount(s *cli.Session, kind, name string) (client.Principal, []client.
 
 	i := slices.IndexFunc(access.Principals, func(p client.Principal) bool { return p.Name == name && p.Kind == kind })
 	if i < 0 {
-		return client.Principal{}, nil, fmt.Errorf("no such %s: %s; `pier %[1]s ls` lists them", kind, name)
+		return client.Principal{}, nil, cli.NoSuchName("no such %s: %s; `pier %[1]s ls` lists them", kind, name)
 	}
 
 	grants := slices.DeleteFunc(access.Grants, func(g client.Grant) bool { return g.Subject != name })

@@ -1,0 +1,23 @@
+package transfer
+
+import (
+	"net/http"
+	"testing"
+
+	"pier/internal/model"
+)
+
+// quorumRefusal is a cluster's response without a quorum, with the given status.
+type quorumRefusal int
+
+func (r quorumRefusal) Error() string   { return model.ErrNoQuorum.Error() }
+func (r quorumRefusal) Unwrap() error   { return model.ErrNoQuorum }
+func (r quorumRefusal) StatusCode() int { return int(r) }
+
+func TestLostQuorumEndsATransfer(t *testing.T) {
+	for _, err := range []quorumRefusal{http.StatusRequestTimeout, http.StatusServiceUnavailable} {
+		if !isFatal(classify(err)) || !isFatal(classifyPull(err)) {
+			t.Errorf("a lost quorum with status %d fails only one image, want it to end the transfer", err.StatusCode())
+		}
+	}
+}
