@@ -28,7 +28,7 @@ guides/keycloak-and-entra-id: azure ad oidc sso mfa 2fa totp
 guides/kubernetes: helm chart install installation deploy k8s k3s openshift argo argocd ingress cert manager pvc volume
 guides/migrate-from-distribution: migration distribution docker
 guides/migrate-from-harbor: migration
-guides/monitoring: monitor prometheus grafana dashboard metric alerting health check probe endpoint log logging level
+guides/monitoring: monitor prometheus grafana dashboard metric alerting health check probe synthetic canary endpoint log logging level
 guides/operations: add remove node join scale decommission drain maintenance reboot restart rotate secret replica factor change address hostname domain rename
 guides/proxies: nginx traefik haproxy caddy load balancer termination 413
 guides/pull-through-cache: docker hub dockerhub mirror proxy containerd configure

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 )
@@ -112,24 +113,47 @@ func (l Login) User() (user string, expires time.Time) {
 		return l.Robot, time.Time{}
 	}
 
-	// A JWT consists of a header, a payload and a signature.
-	parts := strings.Split(l.Token, ".")
-	if len(parts) != 3 {
+	claims, ok := readClaims(l.Token)
+	if !ok {
 		return "", time.Time{}
+	}
+	return claims.Subject, time.Unix(claims.Expires, 0)
+}
+
+// Withholds reports whether the token is an access token that doesn't allow an action, such as "push", on any of its
+// repositories. It returns false if the token can't be read.
+func (l Login) Withholds(action string) bool {
+	claims, ok := readClaims(l.Token)
+	for _, scope := range claims.Access {
+		if slices.Contains(scope.Actions, action) {
+			return false
+		}
+	}
+	return ok
+}
+
+// tokenClaims holds the parts of a token that a client may rely on.
+type tokenClaims struct {
+	Subject string `json:"sub"`
+	Expires int64  `json:"exp"`
+	Access  []struct {
+		Actions []string `json:"actions"`
+	} `json:"access"`
+}
+
+// readClaims decodes a token without verifying its signature.
+func readClaims(token string) (claims tokenClaims, ok bool) {
+	// A JWT consists of a header, a payload and a signature.
+	parts := strings.Split(token, ".")
+	if len(parts) != 3 {
+		return claims, false
 	}
 
 	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
 	if err != nil {
-		return "", time.Time{}
+		return claims, false
 	}
 
-	var claims struct {
-		Subject string `json:"sub"`
-		Expires int64  `json:"exp"`
-	}
-	if err := json.Unmarshal(payload, &claims); err != nil {
-		return "", time.Time{}
-	}
-
-	return claims.Subject, time.Unix(claims.Expires, 0)
+	err = json.Unmarshal(payload, &claims)
+	return claims, err == nil
 }

@@ -110,7 +110,8 @@ var arrows = map[string][]string{
 		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cluster/transport",
 		"cmd/pier/config", "cmd/pier/datadir", "fsm",
 	},
-	"cmd/pier/demo": {"api/client"},
+	"cmd/pier/demo":        {"api/client"},
+	"cmd/pier/clientcheck": {"api/client", "images/inspect"},
 	"cmd/pier/provision": {
 		"api/access/auth", "api/client", "cluster", "cmd/pier/config", "cmd/pier/datadir",
 		"cmd/pier/node", // Only the tests start nodes.
@@ -138,7 +139,7 @@ var arrows = map[string][]string{
 		"cmd/pier/cli", "cmd/pier/commands/serve", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/demo",
 		"cmd/pier/node",
 	},
-	"cmd/pier/commands/doctor": {"api/client", "cmd/pier/cli", "cmd/pier/doctor"},
+	"cmd/pier/commands/doctor": {"api/client", "cmd/pier/cli", "cmd/pier/clientcheck", "cmd/pier/doctor"},
 	"cmd/pier/commands/export": {"cmd/pier/cli", "images/transfer"},
 	"cmd/pier/commands/group":  {"api/client", "cmd/pier/cli", "cmd/pier/config"},
 	"cmd/pier/commands/image": {

@@ -138,6 +138,10 @@ func lastServer() string {
 // Commands that act on "this node", such as `pier cluster leave`, never contact another machine unless the user names
 // it.
 func (s *Session) usesLastLogin() bool {
+	if s.isClient {
+		return true
+	}
+
 	switch s.Cmd.CommandPath() {
 	case "pier auth login", "pier auth logout", "pier auth token print":
 		return true

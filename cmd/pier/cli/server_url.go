@@ -33,6 +33,11 @@ func (s *Session) serverURL() string {
 		return plain
 	}
 
+	// Other clients don't fall back to HTTP, so doing that would hide a blocked HTTPS port.
+	if s.isClient && !isLoopback(s.Server) {
+		return secure
+	}
+
 	if responds(s.Context(), secure) {
 		return secure
 	}

@@ -37,12 +37,17 @@ const (
 	waitTimeout = 3 * time.Minute
 )
 
-// proxies lists each proxy's command and configuration file. The configuration from the manual replaces the %s.
-var proxies = []struct{ heading, file, command string }{
-	{"nginx", "daemon off; pid pid; events {} http { access_log off; %s }", "/usr/sbin/nginx -e stderr -p . -c config"},
-	{"Caddy", "{\nadmin off\nauto_https disable_redirects\n}\n%s", "caddy run --adapter caddyfile --config config"},
-	{"HAProxy", "%s", "/usr/sbin/haproxy -db -f config"},
-}
+// proxy has a proxy's heading in the manual, its configuration file and its command. The configuration from the manual
+// replaces the %s.
+type proxy struct{ heading, file, command string }
+
+var (
+	nginx = proxy{"nginx", "daemon off; pid pid; events {} http { access_log off; %s }",
+		"/usr/sbin/nginx -e stderr -p . -c config"}
+	caddy = proxy{"Caddy", "{\nadmin off\nauto_https disable_redirects\n}\n%s",
+		"caddy run --adapter caddyfile --config config"}
+	haproxy = proxy{"HAProxy", "%s", "/usr/sbin/haproxy -db -f config"}
+)
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -54,53 +59,67 @@ func must(t *testing.T, err error) {
 // With each reverse proxy configuration from the manual, a client can log in, push and pull, and can still pull with
 // two of three nodes down. The test changes only the addresses and paths in those configurations.
 func TestDocumentedProxiesWork(t *testing.T) {
-	manual, err := os.ReadFile("../../../../docs/guides/proxies.md")
-	must(t, err)
-
 	ca := testca.NewCA("test", time.Hour)
 	pair := ca.Sign(&x509.Certificate{DNSNames: []string{"registry.lan"}})
 
 	var claim ports.Claim
 	defer claim.Release()
 
-	for _, p := range proxies {
+	for _, p := range []proxy{nginx, caddy, haproxy} {
 		t.Run(p.heading, func(t *testing.T) {
-			block := regexp.MustCompile("(?s)### " + p.heading + "\n.*?```\\w*\n(.*?)```").FindSubmatch(manual)
 			port, err := claim.Take()
-			if must(t, err); block == nil {
-				t.Fatal("docs/guides/proxies.md has no configuration for this proxy")
-			}
+			must(t, err)
 
-			nodes := startNodes(t)
-			host := func(i int) string { return strings.TrimPrefix(nodes[i].URL, "http://") }
-
-			dir, address := t.TempDir(), fmt.Sprint("127.0.0.1:", port)
-			config := strings.NewReplacer(
-				"10.0.0.11:5000", host(0), "10.0.0.12:5000", host(1), "10.0.0.13:5000", host(2),
-				"/etc/ssl", dir, "listen 443", "listen "+address,
-				"bind :443", "bind "+address, "registry.lan {", fmt.Sprintf("registry.lan:%d {\nbind 127.0.0.1", port),
-			).Replace(string(block[1]))
-			for file, text := range map[string]string{
-				"config": fmt.Sprintf(p.file, config), "registry.crt": pair.PEM(), "registry.key": pair.KeyPEM(),
-				"registry.pem": pair.PEM() + pair.KeyPEM(),
-			} {
-				must(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
-			}
-
-			startProxy(t, dir, strings.Fields(p.command))
-			pushAndPull(t, ca, address, nodes)
+			nodes := startNodes(t, process.Config{})
+			p.start(t, p.example(t, nodes, port), pair.PEM(), pair.KeyPEM())
+			pushAndPull(t, ca, fmt.Sprint("127.0.0.1:", port), nodes)
 		})
 	}
 }
 
-func startNodes(t *testing.T) []*process.Node {
-	c := process.StartForTest(t, process.Config{Nodes: 3, Args: []string{"--trusted-proxies", "127.0.0.1/32"}})
+// startNodes starts three nodes that trust a local proxy, and adds the user root.
+func startNodes(t *testing.T, cfg process.Config) []*process.Node {
+	cfg.Nodes = 3
+	cfg.Args = append(cfg.Args, "--trusted-proxies", "127.0.0.1/32")
+
+	c := process.StartForTest(t, cfg)
 	_, err := c.Nodes[0].PierWithInput(t.Context(), password, "user", "add", "root", "--password-stdin")
 	must(t, err)
 	return c.Nodes
 }
 
-func startProxy(t *testing.T, dir string, command []string) {
+// example returns the manual's configuration, with the addresses of the nodes and a local port.
+func (p proxy) example(t *testing.T, nodes []*process.Node, port int) string {
+	manual, err := os.ReadFile("../../../../docs/guides/proxies.md")
+	must(t, err)
+
+	block := regexp.MustCompile("(?s)### " + p.heading + "\n.*?```\\w*\n(.*?)```").FindSubmatch(manual)
+	if block == nil {
+		t.Fatal("docs/guides/proxies.md has no configuration for this proxy")
+	}
+
+	host := func(i int) string { return strings.TrimPrefix(nodes[i].URL, "http://") }
+	address := fmt.Sprint("127.0.0.1:", port)
+	return strings.NewReplacer(
+		"10.0.0.11:5000", host(0), "10.0.0.12:5000", host(1), "10.0.0.13:5000", host(2),
+		"listen 443", "listen "+address,
+		"bind :443", "bind "+address, "registry.lan {", fmt.Sprintf("registry.lan:%d {\nbind 127.0.0.1", port),
+	).Replace(string(block[1]))
+}
+
+// start runs the proxy until the test ends. The certificates and the key are in PEM format.
+func (p proxy) start(t *testing.T, config, certificates, key string) {
+	dir := t.TempDir()
+	for file, text := range map[string]string{
+		"config":       fmt.Sprintf(p.file, strings.ReplaceAll(config, "/etc/ssl", dir)),
+		"registry.crt": certificates,
+		"registry.key": key,
+		"registry.pem": certificates + key,
+	} {
+		must(t, os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600))
+	}
+
+	command := strings.Fields(p.command)
 	proxy := exec.CommandContext(t.Context(), command[0], command[1:]...)
 	proxy.Dir, proxy.Stderr, proxy.Env = dir, t.Output(), append(os.Environ(), "HOME="+dir)
 	// SIGTERM lets nginx stop its worker processes.
