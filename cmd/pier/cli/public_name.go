@@ -27,6 +27,9 @@ func (s *Session) PrepareAsClient(cmd *cobra.Command, image string) (Image, erro
 	}
 
 	switch {
+	case s.Server == "" && host != "":
+		return Image{}, UsageError("if %s is the registry, write https://%s; without that, it could be the prefix of a "+
+			"mirrored repository, and must not get your credentials", host, image)
 	case s.Server == "":
 		return Image{}, UsageError("name the registry as its clients do, in --server, PIER_SERVER or the image's name")
 	case host == "":
