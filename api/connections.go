@@ -199,8 +199,9 @@ type connection struct {
 	quietSince time.Time    // the client can't have sent its current request before this time
 	ahead      atomic.Int64 // how many bytes of the next Write have already been sent; see sendAhead
 
-	offered  atomic.Pointer[certificateOffer] // is set until handshakeWatch has seen the end of the handshake
-	accepted atomic.Pointer[certificateOffer] // is set from then on, until the first push or pull has been served
+	// These fields belong to handshakeWatch. accepted is cleared once the first push or pull has been served.
+	hasShakenHands    atomic.Bool
+	offered, accepted atomic.Pointer[certificateOffer]
 }
 
 // clientWait records when a connection began waiting for its client, and which grace period applies.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -39,17 +40,29 @@ type handshakeHistory struct {
 	wasShutOut bool
 }
 
+// chooseCertificate is the type of tls.Config.GetCertificate.
+type chooseCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+
 // certificateOffer is the certificate that the node has sent in one handshake.
 type certificateOffer struct {
 	certificate *tls.Certificate
 	serverName  string
-	choose      func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+	choose      chooseCertificate
+}
+
+// currentOffer returns what a new handshake for a name would get, or nil if it would fail.
+func currentOffer(choose chooseCertificate, serverName string) *certificateOffer {
+	certificate, err := choose(&tls.ClientHelloInfo{ServerName: serverName})
+	if err != nil || certificate == nil {
+		return nil
+	}
+	return &certificateOffer{certificate: certificate, serverName: serverName, choose: choose}
 }
 
 // isCurrent reports whether a new handshake for the same name would get the same certificate.
 func (o *certificateOffer) isCurrent() bool {
-	current, err := o.choose(&tls.ClientHelloInfo{ServerName: o.serverName})
-	return err == nil && current != nil && isSameChain(current, o.certificate)
+	current := currentOffer(o.choose, o.serverName)
+	return current != nil && isSameChain(current.certificate, o.certificate)
 }
 
 func isSameChain(a, b *tls.Certificate) bool {
@@ -62,14 +75,14 @@ func newHandshakeWatch(outcomes *outcome.Tracker) *handshakeWatch {
 
 // attach makes a server of a limitedListener report the results of its TLS handshakes.
 func (w *handshakeWatch) attach(server *http.Server) {
-	server.TLSConfig = notingOffers(server.TLSConfig)
+	choose := server.TLSConfig.GetCertificate
+	server.TLSConfig = notingOffers(endingSessionsWithCertificate(server.TLSConfig))
 
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		connectionChanged(c, state)
 
 		conn := connectionOf(c)
-		offer := conn.offered.Swap(nil)
-		if offer == nil {
+		if state == http.StateNew || conn.hasShakenHands.Swap(true) {
 			return
 		}
 
@@ -77,14 +90,47 @@ func (w *handshakeWatch) attach(server *http.Server) {
 		secured := c.(*tls.Conn)
 		err := secured.Handshake()
 
+		offer := conn.offered.Load()
+		if session := secured.ConnectionState(); session.DidResume {
+			offer = currentOffer(choose, session.ServerName)
+		}
+
 		switch {
+		case offer == nil:
 		case isAlert(err):
 			w.recordRefusal(conn.source, offer.certificate, err)
-		case err == nil && !secured.ConnectionState().DidResume: // A resumed session skips the certificate.
+		case err == nil:
 			conn.accepted.Store(offer)
 			w.recordAcceptance(conn.source, offer.certificate)
 		}
 	}
+}
+
+// endingSessionsWithCertificate returns a copy of config that resumes a TLS session only until the certificate is
+// replaced. A resumed session skips the certificate, and a proxy resumes almost all of its sessions. With this rule,
+// they still show that their client has accepted the current one.
+func endingSessionsWithCertificate(config *tls.Config) *tls.Config {
+	fingerprint := func(session tls.ConnectionState) []byte {
+		hash := sha256.New()
+		if offer := currentOffer(config.GetCertificate, session.ServerName); offer != nil {
+			hash.Write(slices.Concat(offer.certificate.Certificate...))
+		}
+		return hash.Sum(nil)
+	}
+
+	ending := config.Clone()
+	ending.WrapSession = func(session tls.ConnectionState, state *tls.SessionState) ([]byte, error) {
+		state.Extra = [][]byte{fingerprint(session)}
+		return config.EncryptTicket(session, state)
+	}
+	ending.UnwrapSession = func(ticket []byte, session tls.ConnectionState) (*tls.SessionState, error) {
+		state, err := config.DecryptTicket(ticket, session)
+		if state == nil || !slices.EqualFunc(state.Extra, [][]byte{fingerprint(session)}, bytes.Equal) {
+			return nil, err
+		}
+		return state, nil
+	}
+	return ending
 }
 
 // notingOffers returns a copy of config that tells each connection which certificate it has been offered.

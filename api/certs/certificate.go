@@ -70,7 +70,7 @@ func FromFiles(certFile, keyFile string, now func() time.Time, logger *slog.Logg
 }
 
 var errNoNames = errors.New("the certificate has no DNS name or IP address among its subject alternative names, " +
-	"and clients ignore its common name")
+	"and Docker ignores its common name")
 
 // checkReplacement returns an error if leaf must not replace a certificate that has the given names.
 func checkReplacement(leaf *x509.Certificate, previousNames []string, at time.Time) error {

@@ -163,13 +163,6 @@ func TestOnlyAPushOrPullProvesACertificate(t *testing.T) {
 			s.Must(err)
 			return func() { s.Must(old.Pull(s.image)) }
 		},
-		"a resumed session": func(s *tlsSite) func() {
-			config := &tls.Config{
-				InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, ClientSessionCache: tls.NewLRUClientSessionCache(1),
-			}
-			s.Must(s.client(config).Pull(s.image))
-			return func() { s.Must(s.client(config).Pull(s.image)) }
-		},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
 			tier.Full(t)
@@ -180,6 +173,38 @@ func TestOnlyAPushOrPullProvesACertificate(t *testing.T) {
 			s.install(testca.NewCA("unknown", certificateLifetime), "127.0.0.1")
 			s.refuseThrice(use)
 			wantFailingWork(s.Cluster, s.node, "handshakes", "has served no push or pull with it", true)
+		})
+	}
+}
+
+// A proxy spends its only full handshake on a probe, and resumes that session for all pulls.
+func TestResumedSessionsProveTheCertificateWithWhichTheyBegan(t *testing.T) {
+	for name, version := range map[string]uint16{"TLS 1.2": tls.VersionTLS12, "TLS 1.3": tls.VersionTLS13} {
+		bubble.Run(t, name, func(t *testing.T) {
+			s := startWithCertificate(t, "")
+			s.install(s.trusted, "127.0.0.1")
+			time.Sleep(2 * time.Second)
+
+			config := &tls.Config{RootCAs: x509.NewCertPool(), MaxVersion: version}
+			config.RootCAs.AppendCertsFromPEM([]byte(s.trusted.PEM()))
+			config.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+
+			for _, wantResumed := range []bool{false, true} {
+				_, response, err := s.client(config).Want(http.StatusOK, http.MethodGet, "/v2/", nil)
+				s.Must(err)
+				if response.TLS.DidResume != wantResumed {
+					t.Fatalf("the session was resumed: %t, want %t", response.TLS.DidResume, wantResumed)
+				}
+			}
+
+			s.refuseThrice(func() { s.Must(s.client(config).Pull(s.image)) })
+			wantNoFindings(s.Cluster, "after pulls in resumed sessions")
+
+			s.install(testca.NewCA("unknown", certificateLifetime), "127.0.0.1")
+			time.Sleep(2 * time.Second)
+			if s.client(config).Pull(s.image) == nil {
+				t.Error("a session was resumed after its certificate was replaced, want a full handshake that fails")
+			}
 		})
 	}
 }
