@@ -53,7 +53,8 @@ var vulnerabilityID = regexp.MustCompile(`^(cve|ghsa)-|^[a-z-]+-\d{4}[-:]\d+$`)
 
 // mayNamePackage reports whether a normalized query could be looking for a package, even one without findings.
 func (q Query) mayNamePackage() bool {
-	return !q.hasFilter() && !slices.Contains(severityNames, q.Text) && !vulnerabilityID.MatchString(q.Text)
+	isOnlyID := vulnerabilityID.MatchString(q.Text) && len(q.names) == 0
+	return !q.hasFilter() && !slices.Contains(severityNames, q.Text) && !isOnlyID
 }
 
 func (q Query) matchesPackage(name string) bool {
@@ -77,7 +78,7 @@ func (s Summary) Named(ids ...string) []Result {
 
 func (q Query) matchesFinding(f Finding) bool {
 	isOpen := f.Dismissal == nil
-	hasID := f.hasID(q.Text) || slices.ContainsFunc(q.Aliases, f.hasID)
+	hasID := f.hasID(q.Text) || slices.ContainsFunc(q.Aliases, f.hasID) || slices.ContainsFunc(q.names, f.hasID)
 	isNamed := hasID || (isOpen && strings.EqualFold(f.Severity.String(), q.Text))
 	if !q.hasFilter() {
 		return isNamed

@@ -12,26 +12,24 @@ import (
 // therefore looks for the name alone, and shows the versions. In doubt, it lists too much.
 
 var (
-	// versionWord matches a word that is a version unless it comes first, as in "less 643" or "lodash v4".
-	versionWord = regexp.MustCompile(`^v?\d+([-.+_]|$)`)
-	// leadingVersion matches a word that is a version wherever it stands. Names such as 389-ds have no dot.
-	leadingVersion = regexp.MustCompile(`^v?\d+\.\d`)
-	// dottedNumber finds a version with a prefix, such as go1.21.0.
-	dottedNumber = regexp.MustCompile(`\d\.\d`)
-	numberSuffix = regexp.MustCompile(`^[-_]\d`)
+	// versionWord matches a word that can't be a package's name, such as 643, v4, 5.6.0-1 or 2024a, but not 7zip.
+	versionWord = regexp.MustCompile(`^v?\d+(\.\d.*|[a-z]?\d*)$`)
+	// versionStart matches the beginning of any version, including one with a prefix, such as go1.21 or b3561.
+	versionStart = regexp.MustCompile(`^[a-z]{0,2}\d`)
 	// fileVersion matches the end of a file name such as log4j-core-2.14.1.jar.
 	fileVersion = regexp.MustCompile(`[-_/]v?\d+\.\d.*`)
 )
 
 // rangeWords holds the words with which advisories describe a range of versions.
-var rangeWords = strings.Fields(
-	"version versions v before prior to through up from below and or of in earlier later including - – * x")
+var rangeWords = strings.Fields("version versions v before prior to through up from below and or of in earlier later")
 
-// PackageNames returns the names to search for if a text combines a package with a version, as "xz-utils 5.6.0",
-// "lodash@4", "openssl-3.0.7-1.el9" and package URLs do. The names are in lower case. It returns nil for other texts.
+// PackageNames returns the words to search for if a text combines a package with a version, as "xz-utils 5.6.0",
+// "lodash@4", "openssl-3.0.7-1.el9" and package URLs do. The words are in lower case, and can include the ID of a
+// vulnerability. It returns nil for other texts.
 func PackageNames(text string) []string {
 	text = strings.ToLower(strings.TrimSpace(text))
-	if vulnerabilityID.MatchString(text) {
+	isPhrase := strings.ContainsFunc(text, unicode.IsSpace)
+	if vulnerabilityID.MatchString(text) && !isPhrase {
 		return nil
 	}
 	if purl, _ := splitPackageURL(text); purl != "" {
@@ -39,16 +37,16 @@ func PackageNames(text string) []string {
 	}
 
 	// A leading @ belongs to the name of a scoped package, such as @babel/core.
-	hasVersion := strings.LastIndexByte(text, '@') > 0
+	hasVersion := strings.LastIndexByte(text, '@') > 0 || (isPhrase && strings.ContainsFunc(text, unicode.IsDigit))
 
 	var names []string
-	for i, word := range strings.FieldsFunc(text, separatesVersion) {
+	for i, word := range strings.FieldsFunc(text, separatesWords) {
 		name := fileVersion.ReplaceAllString(word, "")
-		isVersion := versionWord.MatchString(word) && (i > 0 || leadingVersion.MatchString(word))
-		hasVersion = hasVersion || isVersion || name != word || (i > 0 && dottedNumber.MatchString(word))
+		hasVersion = hasVersion || name != word || (i > 0 && versionStart.MatchString(word))
 
-		isProse := i > 0 && slices.Contains(rangeWords, word)
-		if name != "" && !isVersion && !isProse {
+		name = strings.Trim(name, ".-_/")
+		isProse := i > 0 && slices.Contains(rangeWords, name)
+		if name != "" && !isProse && !versionWord.MatchString(name) {
 			names = append(names, name)
 		}
 	}
@@ -59,8 +57,9 @@ func PackageNames(text string) []string {
 	return names
 }
 
-func separatesVersion(c rune) bool {
-	return unicode.IsSpace(c) || strings.ContainsRune("@:=<>≤≥~^!#,;|()[]\"'`", c)
+// separatesWords reports whether a character isn't among those of which the names of packages consist.
+func separatesWords(c rune) bool {
+	return !unicode.IsLetter(c) && !unicode.IsDigit(c) && !strings.ContainsRune(".-_/+", c)
 }
 
 // nameInPackageURL returns the name under which reports list a package, given its URL without a version.
@@ -76,5 +75,6 @@ func nameInPackageURL(purl string) string {
 // "systemd-252-14.el9" does. Unlike a dotted version, that could also be a name, such as gcc-12.
 func isNameWithNumber(text, name string) bool {
 	rest, hasName := strings.CutPrefix(text, name)
-	return hasName && numberSuffix.MatchString(rest) && !vulnerabilityID.MatchString(text)
+	version := strings.TrimLeft(rest, "-_")
+	return hasName && version != rest && versionStart.MatchString(version) && !vulnerabilityID.MatchString(text)
 }

@@ -12,7 +12,8 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 			"xz-utils v5", "xz-utils (5.6.0)", "xz-utils-5.6.0", "xz-utils/5.6.0", "xz-utils_5.6.0-0.2_amd64.deb",
 			"XZ Utils 5.6.0", "xz-utils versions 5.6.0 through 5.6.1", "5.6.0 and 5.6.1 of xz-utils", "xz-5.6.0.tar.gz",
 			"xz-utils\u00a05.6.0", "`xz-utils` 5.6.0", "xz-utils@latest", "pkg:deb/debian/xz-utils@5.6.0?arch=amd64",
-			"pkg:deb/debian/xz-utils", "xz-utils:amd64 1:5.6.0",
+			"pkg:deb/debian/xz-utils", "xz-utils:amd64 1:5.6.0", "CVE-2024-3094 xz-utils 5.6.0", "“xz-utils” 5.6.0",
+			"**xz-utils** 5.6.0", "xz-utils–5.6.0", "pkg:deb/debian/xz-utils@5.6.0 is affected",
 		},
 		"log4j-core": {
 			"org.apache.logging.log4j:log4j-core:2.14.1", "log4j-core-2.14.1.jar", "Apache Log4j 2.14.1",
@@ -22,7 +23,10 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 		"golang.org/x/net": {"golang.org/x/net@v0.1.0", "pkg:golang/golang.org/x/net@v0.1.0"},
 		"stdlib":           {"stdlib go1.21.0"},
 		"systemd":          {"systemd 252", "systemd-252", "systemd-252-14.el9.x86_64"},
-		"389-ds-base":      {"389-ds-base", "389-ds-base 2.3.1"},
+		"389-ds-base":      {"389-ds-base", "Red Hat 389-ds-base 2.3.1"},
+		"tzdata":           {"tzdata 2024a", "tzdata=2024a", "tzdata-2024a"},
+		"llama.cpp":        {"llama.cpp < b3561", "llama.cpp<b3561", "llama.cpp-b3561"},
+		"7zip":             {"7zip 22.01", "7zip 9e"},
 		"python3.11":       {"python3.11", "python3.11 3.11.2"},
 	} {
 		for _, text := range texts {
@@ -40,7 +44,7 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 func TestNamesWithDigitsHaveNoVersion(t *testing.T) {
 	for _, text := range []string{
 		"libssl3", "libglib2.0-0", "gcc-12-base", "gopkg.in/yaml.v3", "github.com/go-chi/chi/v5", "@babel/core",
-		"org.example:core", "Simple Launcher", "CVE-2026-1234", "RHSA-2026:1234", "GHSA-2222-3333-4445", "",
+		"org.example.log4j:core", "Simple Launcher", "CVE-2026-1234", "RHSA-2026:1234", "GHSA-2222-3333-4445", "",
 	} {
 		if names := PackageNames(text); names != nil {
 			t.Errorf("PackageNames(%q) = %q, want none", text, names)

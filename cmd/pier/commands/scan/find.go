@@ -84,7 +84,8 @@ func findImages(s *cli.Session, request client.FindRequest) error {
 		return cli.UsageError("search for %s without a version; the result shows the versions", names[0])
 	}
 
-	if request.Pattern != "" && !request.InUse && found.Searched.Images == 0 {
+	// The pattern may be a version that the shell has split from its package, which must not pass for an all-clear.
+	if request.Pattern != "" && found.Searched.Images == 0 && !matchesUnusedImages(s, request) {
 		return cli.NoSuchImage("no image matches %s; name a repository, or a pattern such as 'prod/**'", request.Pattern)
 	}
 
@@ -104,6 +105,17 @@ func findImages(s *cli.Session, request client.FindRequest) error {
 		printDismissals(w, found.Matches)
 		printSearched(w, found)
 	})
+}
+
+// matchesUnusedImages reports whether a search has been empty only because it was limited to the images in use.
+func matchesUnusedImages(s *cli.Session, request client.FindRequest) bool {
+	if !request.InUse {
+		return false
+	}
+
+	request.InUse = false
+	found, err := cli.Call(s, client.Find, request)
+	return err == nil && (found.Searched.Images > 0 || found.Next != "")
 }
 
 func printMatches(w io.Writer, matches []client.Match) {
