@@ -24,8 +24,8 @@ func EventTypesAt(level int) []string {
 // NewFindings describes what a scan report adds to the earlier reports of an image. The state can't read reports, so
 // the node that receives one works this out, and the command that stores the report also records the event.
 type NewFindings struct {
-	// Image and Tag name an image that is or contains the scanned manifest. If there are several, it is one that is in
-	// use, or else one that has a tag. Tag may be empty.
+	// Image and Tag name an image that is or contains the scanned manifest. If there are several, it is one that has
+	// a tag, or else one that is in use. Tag may be empty.
 	Image digest.Digest
 	Tag   oci.Tag
 	// Tags lists tags of all those images, and Places the in-use lists that report them. MoreTags and MorePlaces are set

@@ -80,10 +80,21 @@ func (s *Scans) newFindings(
 	indexes, _ := s.state.IndexesOf(cmd.Repo, subject.Digest, 1) // The platform is only a label.
 	findings.Platform = shorten(platformOf(s.inspector.Inspect(ctx, cmd.Repo), subject.Digest, indexes))
 
-	// An import keeps the original push times of the tags, but not of the manifests.
-	tag, _ := s.state.StatTag(cmd.Repo, findings.Tag) // Without a tag, the manifest's time counts.
-	findings.ImagePushed = uint64(max(report.Earliest(subject.Created, tag.Pushed).UnixMilli(), 0))
+	findings.ImagePushed = s.pushTime(cmd.Repo, subject, findings)
 	return findings, nil
+}
+
+// pushTime returns when a scanned manifest was first pushed, in Unix milliseconds. An import keeps that time only in
+// tags. The untagged images that it pins are of unknown age, and get the time 0.
+func (s *Scans) pushTime(repo oci.Repo, scanned fsm.ManifestInfo, findings *fsm.NewFindings) uint64 {
+	// If a lookup fails, the manifest's own time counts, which announces more rather than less.
+	tag, _ := s.state.StatTag(repo, findings.Tag)
+	reasons, _ := s.state.WhyIn(repo, findings.Image)
+
+	if slices.ContainsFunc(reasons, func(reason fsm.Reason) bool { return reason.Pinned }) {
+		return 0
+	}
+	return uint64(max(report.Earliest(scanned.Created, tag.Pushed).UnixMilli(), 0))
 }
 
 // arrivalOf reports whether a push attaches a manifest to an image, in a form from which reports are read.
@@ -111,8 +122,9 @@ func arrivalOf(caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed) (r
 	return arrival, true
 }
 
-// holdersOf returns the images that are or contain a manifest, and that have a tag or are in use. Those in use come
-// first. If there are none, as before the release of a gated image, it returns the newest image without a tag.
+// holdersOf returns the images that are or contain a manifest, and that have a tag or are in use. Those with a tag
+// come first, because everyone who may pull can see them. If there are none, as before the release of a gated
+// image, it returns the newest image without a tag.
 func (s *Scans) holdersOf(repo oci.Repo, d digest.Digest) ([]holder, error) {
 	usage, err := ReadUsageIn(s.state, repo)
 	if err != nil {
@@ -125,7 +137,7 @@ func (s *Scans) holdersOf(repo oci.Repo, d digest.Digest) ([]holder, error) {
 	}
 	candidates := slices.Concat(indexes, []digest.Digest{d})
 
-	var running, tagged []holder
+	var tagged, running []holder
 	for _, image := range candidates {
 		tags, err := s.imageTags(repo, image, "", maxEventNames+1)
 		if err != nil {
@@ -133,19 +145,17 @@ func (s *Scans) holdersOf(repo oci.Repo, d digest.Digest) ([]holder, error) {
 		}
 
 		h := holder{digest: image, tags: tags, places: usage.Of(repo, "", image)}
-		switch {
-		case len(tags) == 0 && !usage.names(repo, image):
-		case len(h.places) > 0:
-			running = append(running, h)
-		default:
+		if len(tags) > 0 {
 			tagged = append(tagged, h)
+		} else if usage.names(repo, image) {
+			running = append(running, h)
 		}
 	}
 
 	if len(running)+len(tagged) == 0 {
 		return []holder{{digest: candidates[0]}}, nil
 	}
-	return append(running, tagged...), nil
+	return append(tagged, running...), nil
 }
 
 // selectAffected returns the holders of a subject that don't dismiss all changes.

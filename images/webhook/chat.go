@@ -19,7 +19,8 @@ import (
 // day to reach those images, and news of another vulnerability must not wait for it. Hence this rule:
 //
 // An event waits for as long as the chat has known of its findings, and shares one message with the events that arrive
-// meanwhile. News is therefore sent almost at once, and the intervals between repetitions keep doubling.
+// meanwhile. News is therefore sent almost at once, and the intervals between repetitions keep doubling. In case every
+// image has news, as after a change of scanners, each recent message also adds a little to the shortest wait.
 //
 // Waiting events stay ahead of the webhook's position, so the next leader sends them if this one fails. Any other event
 // that the webhook selects ends the wait, which keeps the order, and never delays the announcement of a push.
@@ -28,6 +29,8 @@ const (
 	// minHold lets the platforms of an image share a message, and maxHold is the longest wait for a repetition.
 	minHold = 5 * time.Second
 	maxHold = time.Hour
+	// holdPerMessage is added to minHold for each message of the last hour, which allows about 60 messages an hour.
+	holdPerMessage = 2 * time.Second
 	// maxHeldSpan ends a wait after this many events of any kind, long before the state would discard the first one.
 	maxHeldSpan = fsm.MaxEvents / 10
 
@@ -49,12 +52,28 @@ type topic struct {
 // mentions says when a topic came up for the first and for the last time.
 type mentions struct{ first, last time.Time }
 
-// chatMemory holds the topics that this leader has sent to one chat. Losing it costs only a few more messages.
-type chatMemory map[topic]mentions
+// chatMemory holds what this leader has sent to one chat. Losing it costs only a few more messages. The zero value is
+// ready to use.
+type chatMemory struct {
+	topics   map[topic]mentions
+	messages []time.Time // when each message about findings was begun, for the last hour
+}
+
+// beginMessage records a new message, and returns how long even its news has to wait.
+func (m *chatMemory) beginMessage(now time.Time) time.Duration {
+	m.messages = slices.DeleteFunc(m.messages, func(began time.Time) bool { return now.Sub(began) > time.Hour })
+	shortest := minHold + time.Duration(len(m.messages))*holdPerMessage
+
+	m.messages = append(m.messages, now)
+	return shortest
+}
 
 // note records the topics of an event. It returns how long the newest of them has been known, which is 0 for news.
-func (m chatMemory) note(f *fsm.NewFindings, now time.Time) time.Duration {
-	if len(m) >= maxRemembered {
+func (m *chatMemory) note(f *fsm.NewFindings, now time.Time) time.Duration {
+	if m.topics == nil {
+		m.topics = make(map[topic]mentions)
+	}
+	if len(m.topics) >= maxRemembered {
 		m.forgetOlderHalf()
 	}
 
@@ -62,21 +81,22 @@ func (m chatMemory) note(f *fsm.NewFindings, now time.Time) time.Duration {
 	for _, finding := range f.Worst {
 		t := topic{id: finding.ID, severity: finding.Severity, inUse: len(f.Places) > 0}
 
-		first := m[t].first
-		if now.Sub(m[t].last) > forgetAfter {
+		first := m.topics[t].first
+		if now.Sub(m.topics[t].last) > forgetAfter {
 			first = now
 		}
 
-		m[t] = mentions{first: first, last: now}
+		m.topics[t] = mentions{first: first, last: now}
 		known = min(known, now.Sub(first))
 	}
 	return known
 }
 
-func (m chatMemory) forgetOlderHalf() {
-	topics := slices.SortedFunc(maps.Keys(m), func(a, b topic) int { return m[a].last.Compare(m[b].last) })
+func (m *chatMemory) forgetOlderHalf() {
+	byAge := func(a, b topic) int { return m.topics[a].last.Compare(m.topics[b].last) }
+	topics := slices.SortedFunc(maps.Keys(m.topics), byAge)
 	for _, t := range topics[:len(topics)/2] {
-		delete(m, t)
+		delete(m.topics, t)
 	}
 }
 
@@ -218,9 +238,10 @@ func enumerate[Name ~string](names []Name, hasMore bool) string {
 // collection is a roundup that is still waiting for further events.
 type collection struct {
 	message
-	memory  chatMemory
-	through uint64 // the last event that the message stands for, or that the webhook doesn't select
-	due     time.Time
+	memory   *chatMemory
+	shortest time.Duration // see chatMemory.beginMessage
+	through  uint64        // the last event that the message stands for, or that the webhook doesn't select
+	due      time.Time
 }
 
 // add adds a selected event, and reports false if it needs a message of its own.
@@ -235,7 +256,7 @@ func (c *collection) add(e fsm.Event) bool {
 	c.roundup.add(e, known)
 	c.Event = e
 
-	if due := now.Add(max(known, minHold)); due.Before(c.due) {
+	if due := now.Add(max(known, c.shortest)); due.Before(c.due) {
 		c.due = due
 	}
 	return true
@@ -244,7 +265,8 @@ func (c *collection) add(e fsm.Event) bool {
 // collect waits for the events that will share a chat message with first, which follows the position. It returns the
 // message, and the sequence number of the last event that it has dealt with. Call it only for an event with findings.
 func (s *Sender) collect(ctx context.Context, r *receiver, first fsm.Event, position *Position) (message, uint64) {
-	c := collection{memory: r.memory, through: first.Sequence, due: time.Now().Add(maxHold)}
+	c := collection{memory: &r.memory, through: first.Sequence, due: time.Now().Add(maxHold)}
+	c.shortest = r.memory.beginMessage(time.Now())
 	c.roundup = newRoundup()
 	c.add(first)
 

@@ -67,7 +67,7 @@ func newReceiver(hook Webhook, cfg Config) *receiver {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 
-	return &receiver{Webhook: hook, http: client, agent: "pier/" + cfg.Version, state: cfg.State, memory: chatMemory{}}
+	return &receiver{Webhook: hook, http: client, agent: "pier/" + cfg.Version, state: cfg.State}
 }
 
 // send makes one attempt to deliver a message.

@@ -85,7 +85,7 @@ func TestGrypeDatabaseUpdateIsAnnouncedAlthoughLeadersAreKilled(t *testing.T) {
 	mu.Lock()
 	defer mu.Unlock()
 
-	// The first scan's findings of high severity must not have been announced, because the image is older than the webhook.
+	// The first scan's findings must not have been announced, because the image is older than the webhook.
 	got := announced[0]
 	isRightFinding := len(got.Worst) == 1 && got.Worst[0].ID == advisories[0].cve && got.New["critical"] == 2
 	if !isRightFinding || !slices.Equal(got.Tags, []string{"1"}) || got.Scanner != "grype" {

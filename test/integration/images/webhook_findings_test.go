@@ -59,7 +59,8 @@ func (s findingsSite) scan(repo string, manifest []byte, findings string) {
 		Repository: repo, Digest: digest.FromBytes(manifest).String(),
 		MediaType: oci.TypeOCIManifest, Size: int64(len(manifest)),
 	}
-	result := client.ScanResult{Tool: "grype", Role: model.ScanReport, MediaType: grypeType, Document: reportWith(findings)}
+	result := client.ScanResult{Tool: "grype", Role: model.ScanReport, MediaType: grypeType}
+	result.Document = reportWith(findings)
 
 	_, err := s.Leader().Control().AttachScanResult(s.T.Context(), target, result)
 	s.Must(err)
@@ -297,6 +298,24 @@ func TestPlatformsAreNamedAndShareAChatMessage(t *testing.T) {
 	})
 }
 
+// An event about the untagged build would be hidden from those who may only pull, and its choice would reveal the use.
+func TestEventAboutASharedPlatformNamesATaggedBuild(t *testing.T) {
+	testFindings(t, 1, func(t *testing.T, s findingsSite) {
+		r := s.subscribe("all", nil)
+		time.Sleep(time.Second)
+
+		platform := harness.NewImage("app", "", 10)
+		running, _ := harness.NewAttestedImage("v1", false, platform)
+		rebuilt, _ := harness.NewAttestedImage("v1", false, platform)
+		s.Must(s.Leader().Push(running))
+		s.Must(s.Leader().Push(rebuilt))
+		s.reportInUse("prod", "app@"+running.Digest.String())
+
+		s.scanImage(platform, "CVE-1:High")
+		wantParts(t, "the webhook", r.bodies(), `"tag":"v1","digest":"`+rebuilt.Digest.String(), `"in_use":["prod"]`)
+	})
+}
+
 func TestDismissedFindingsAreNotAnnounced(t *testing.T) {
 	testFindings(t, 1, func(t *testing.T, s findingsSite) {
 		r := s.subscribe("all", nil)
@@ -346,14 +365,21 @@ func TestFirstScanIsAnnouncedOnlyForAnImageThatIsNewerThanTheSubscription(t *tes
 			Tag: "imported", Pushed: time.Now().Add(-time.Hour),
 		}))
 
+		pinned := harness.NewImage("app", "", 10)
+		pinned.Tag = pinned.Digest.String()
+		s.Must(s.Leader().Push(pinned))
+		s.Must(s.Leader().Control().PushManifest(t.Context(), "app", model.ManifestPush{
+			MediaType: oci.TypeOCIManifest, Body: pinned.Manifest, Digest: pinned.Digest, Keep: true,
+		}))
+
 		recent := s.push("app:recent")
 		request.Severity = new("low")
 		s.Must(client.SetWebhook.Run(t.Context(), s.Leader().Control(), request))
 
-		for _, img := range []harness.Image{old, imported, recent} {
+		for _, img := range []harness.Image{old, imported, pinned, recent} {
 			s.scanImage(img, "CVE-1:Critical")
 		}
-		r.wantAnnounced("three first scans", "recent : CVE-1")
+		r.wantAnnounced("four first scans", "recent : CVE-1")
 
 		s.scanImage(old, "CVE-1:Critical CVE-2:Low")
 		r.wantAnnounced("the second scan of an old image", "old : CVE-2")
@@ -438,8 +464,8 @@ func TestOneVulnerabilityInManyImagesSendsFewChatMessages(t *testing.T) {
 			s.scanImage(img, "CVE-1:Critical")
 			messages = append(messages, chat.chat()...)
 
-			if i == 30 && !strings.Contains(messages[len(messages)-1], "In use in prod") {
-				t.Errorf("the last chat message = %q, want the first image in use at once", messages[len(messages)-1])
+			if i == 32 && !strings.Contains(strings.Join(messages, "\n"), "In use in prod") {
+				t.Errorf("the chat has %q, want the first image in use within half a minute", messages)
 			}
 		}
 
@@ -451,9 +477,10 @@ func TestOneVulnerabilityInManyImagesSendsFewChatMessages(t *testing.T) {
 		}
 
 		s.scanImage(images[0], "CVE-1:Critical CVE-2:Critical")
+		time.Sleep(20 * time.Second)
 		news := chat.chat()
 		if !strings.Contains(strings.Join(news, "\n"), "CVE-2") {
-			t.Errorf("the chat got %q, want another vulnerability at once", news)
+			t.Errorf("the chat got %q, want another vulnerability within half a minute", news)
 		}
 		messages = append(messages, news...)
 
@@ -469,6 +496,25 @@ func TestOneVulnerabilityInManyImagesSendsFewChatMessages(t *testing.T) {
 		}
 		if got := len(cloud.bodies()); got != len(images)+1 {
 			t.Errorf("the CloudEvents receiver got %d events, want all %d", got, len(images)+1)
+		}
+	})
+}
+
+func TestNewsInEveryImageDoesNotFloodAChatEither(t *testing.T) {
+	testFindings(t, 1, func(t *testing.T, s findingsSite) {
+		chat := s.subscribe("chat", inFormat("slack"))
+
+		const images = 60
+		for i := range images {
+			s.scanImage(s.push(fmt.Sprint("app:", i)), fmt.Sprintf("CVE-%d:Critical", i))
+			time.Sleep(4 * time.Second)
+		}
+
+		time.Sleep(time.Minute)
+		messages := chat.chat()
+		if named := strings.Count(strings.Join(messages, "\n"), "• "); len(messages) > images/3 || named != images {
+			t.Errorf("the chat got %d messages with %d findings, want at most %d with all %d",
+				len(messages), named, images/3, images)
 		}
 	})
 }

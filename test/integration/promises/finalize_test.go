@@ -207,7 +207,8 @@ func TestFindingsAreAnnouncedOnlyOnceTheUpgradeIsFinalized(t *testing.T) {
 
 		hooks, err := client.ListWebhooks.Do(t.Context(), x.Control(), client.None{})
 		c.Must(err)
-		if slices.Contains(hooks[0].Types, client.EventVulnerable) || !slices.Contains(hooks[1].Types, client.EventVulnerable) {
+		wantsFindings := func(hook client.Webhook) bool { return slices.Contains(hook.Types, client.EventVulnerable) }
+		if wantsFindings(hooks[0]) || !wantsFindings(hooks[1]) {
 			t.Errorf("the webhooks for all types = %+v, want findings only for the one added after the finalization", hooks)
 		}
 	})
