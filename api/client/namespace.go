@@ -14,7 +14,8 @@ type Namespace struct {
 	// Owners lists the subjects that have the `owner` permission on exactly this namespace.
 	Owners []string `json:"owners"`
 	// ActiveOwners lists the enabled accounts behind `owners`, as far as Pier knows the members of groups. Callers other
-	// than administrators get the groups instead of their members. It is omitted if there are none.
+	// than administrators get the groups instead of their members. A namespace's robots are left out. It is omitted if
+	// there are none.
 	ActiveOwners []string `json:"active_owners,omitempty"`
 	// Repositories is the number of repositories, including those of nested namespaces.
 	Repositories int `json:"repositories"`

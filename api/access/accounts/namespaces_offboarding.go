@@ -46,12 +46,14 @@ func ownerships(s Session, snapshot *Snapshot) map[ownership]bool {
 }
 
 // ActiveOwners maps each namespace that the caller manages to the sorted names of the enabled accounts that own it.
-// Only administrators may learn the members of a group, so other callers get the group itself.
+// Only administrators may learn the members of a group, so other callers get the group itself. A namespace's robot
+// doesn't count, because somebody has to manage it.
 func ActiveOwners(s Session, snapshot *Snapshot) map[pattern.Namespace][]string {
 	owners := map[pattern.Namespace][]string{}
 	for owned := range ownerships(s, snapshot) {
 		isGroup := strings.HasPrefix(owned.holder, fsm.SubjectGroup)
-		if !isGroup || !s.IsAdmin() {
+		isOwnRobot := NamespaceOfAccount(snapshot.Stored, owned.holder) != ""
+		if !isOwnRobot && (!isGroup || !s.IsAdmin()) {
 			owners[owned.namespace] = append(owners[owned.namespace], owned.holder)
 		}
 	}
