@@ -158,7 +158,9 @@ func (m *metrics) finished(info *request.Info, r *http.Request, elapsed time.Dur
 
 	if isPushOrPull(r) && info.Route != request.RoutePeer {
 		result := resultOf(info)
-		m.results.WithLabelValues(result).Inc()
+		if result == "failed" || !isCheck(r) {
+			m.results.WithLabelValues(result).Inc()
+		}
 
 		if result == "failed" && dependsOnUpstream(info) {
 			m.upstreamFailures.Inc()

@@ -55,19 +55,27 @@ func (a *API) recordOutcome(info *request.Info, r *http.Request, elapsed time.Du
 		return
 	}
 
+	if info.IsPushOrPull() && info.Status() < http.StatusBadRequest {
+		a.handshakes.recordServed(r)
+	}
+	if isCheck(r) {
+		return
+	}
+
 	if isPushOrPull(r) {
 		a.cfg.Outcomes.Request(outcome.Admission, outcome.Subject{}, nil)
 	}
 	if isLogin(info, r) {
 		a.cfg.Outcomes.Request(outcome.Logins, outcome.Subject{}, nil)
 	}
-	if info.IsPushOrPull() && info.Status() < http.StatusBadRequest {
-		a.handshakes.recordServed(r)
-	}
 	if attempt := info.Attempt; attempt.IsCompletedBy(info.Status()) {
 		a.cfg.Outcomes.Request(attempt.Work, attempt.Subject, nil)
 	}
 }
+
+// isCheck reports whether a request comes from `pier doctor --image`. Its successes don't count, because in a quiet
+// registry they would outnumber the failures of all real clients.
+func isCheck(r *http.Request) bool { return r.UserAgent() == model.CheckAgent }
 
 // recordIfUnanswered records a failure if the client has given up on a request that hung in this node.
 func (a *API) recordIfUnanswered(info *request.Info, r *http.Request, waited time.Duration) {

@@ -14,6 +14,7 @@ import (
 	"pier/api/apierr"
 	"pier/internal/late"
 	"pier/internal/limits"
+	"pier/internal/model"
 	"pier/internal/timing"
 )
 
@@ -192,6 +193,13 @@ func (info *Info) Fail(r *http.Request, err error) {
 	if info.Answered() {
 		panic(http.ErrAbortHandler)
 	}
+
+	// The other nodes may have an account or a grant that this one hasn't heard of.
+	isDenial := response.Status == http.StatusUnauthorized || response.Status == http.StatusForbidden
+	if isDenial && info.IsLeaderless != nil && info.IsLeaderless() {
+		info.Header().Set(model.HeaderStale, model.StaleNoQuorum)
+	}
+
 	response.NoteQuorum(err, info.IsLeaderless).Write(info)
 }
 

@@ -32,7 +32,10 @@ const HeaderCopy = "Pier-Copy"
 // HeaderDirect asks a node to send a blob itself instead of redirecting to the bucket. Its value is "true".
 const HeaderDirect = "Pier-Direct"
 
-// HeaderStale marks a response of the admin API that comes from a state that may be outdated. Its value is
+// CheckAgent is the User-Agent header of `pier doctor --image`.
+const CheckAgent = "pier-doctor"
+
+// HeaderStale marks a response of the admin API, or a denial, that comes from a state that may be outdated. Its value is
 // StaleNoQuorum, or StaleBehind if the node reaches a majority but hasn't caught up.
 const HeaderStale = "Pier-Stale"
 

@@ -51,7 +51,7 @@ func (c *checker) likelyCause(step string, err error) string {
 	case refusal.Status == 0:
 		return causeOfBrokenConnection(step, failure)
 	case refusal.IsForeign:
-		return causeOfProxyResponse(step, failure.method, refusal.Status)
+		return causeOfProxyResponse(failure.method, refusal.Status)
 	default:
 		return c.causeOfRefusal(step, refusal)
 	}
@@ -105,12 +105,12 @@ func causeOfRefusedCertificate(err error) string {
 }
 
 // causeOfProxyResponse explains a response that isn't in the registry's format.
-func causeOfProxyResponse(step, method string, status int) string {
+func causeOfProxyResponse(method string, status int) string {
 	switch {
 	case status == http.StatusRequestEntityTooLarge:
 		return "a proxy limits the size of requests; remove that limit, as with client_max_body_size 0 in nginx"
-	case step == "cancel":
-		return "a proxy refuses DELETE requests; allow them below /v2/, or each check leaves an upload until it expires"
+	case method == http.MethodDelete && status < http.StatusInternalServerError:
+		return "a proxy refuses DELETE requests; allow them below /v2/, because the check has to cancel its upload"
 	case status >= http.StatusInternalServerError && method == http.MethodPatch:
 		return "something between the proxy and the nodes cuts off uploads, or the proxy can't buffer them"
 	case status >= http.StatusInternalServerError:
@@ -157,7 +157,7 @@ func (c *checker) causeOfDenial(step string, status int) string {
 	case !c.hasCredentials():
 		return "the registry needs an account for this; run `pier auth login`, or set PIER_TOKEN"
 	case status == http.StatusUnauthorized:
-		return dropsAuthorization
+		return dropsAuthorization + ", and also the query of each request"
 	case step == "pull":
 		return "the account lacks the pull permission, or a rule blocks the image; see the message"
 	default:

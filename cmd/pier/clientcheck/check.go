@@ -13,10 +13,10 @@ import (
 	"pier/internal/wait"
 )
 
-// Clients repeat a request that fails during an election or a restart, so the check repeats such a step too. The pause
-// doubles each time, and no attempt begins after retryPeriod.
+// Clients repeat a request that fails during an election or a restart, so the check repeats such a step too. No attempt
+// begins after retryPeriod.
 const (
-	firstPause  = time.Second
+	retryPause  = 2 * time.Second
 	retryPeriod = 10 * time.Second
 )
 
@@ -72,6 +72,9 @@ type checker struct {
 	// realm is the address at which the registry tells clients to log in. It is nil if the registry asks for no login.
 	realm *url.URL
 	token string
+	// tokenService has issued the token at the time loggedIn. It is nil until the login has succeeded.
+	tokenService *url.URL
+	loggedIn     time.Time
 	// upload is the address of the open upload, or nil if there is none.
 	upload *url.URL
 	// warnings belongs to the running step.
@@ -153,14 +156,14 @@ func (c *checker) runStep(ctx context.Context, name string, try func(context.Con
 func (c *checker) withRetries(ctx context.Context, try func(context.Context) (string, error)) (string, error) {
 	began := time.Now()
 
-	for pause := firstPause; ; pause *= 2 {
+	for {
 		c.warnings = nil
 		message, err := try(ctx)
-		if !mayPass(err) || time.Since(began)+pause > retryPeriod {
+		if !mayPass(err) || time.Since(began)+retryPause > retryPeriod {
 			return message, err
 		}
 
-		if err := wait.Sleep(ctx, pause); err != nil {
+		if err := wait.Sleep(ctx, retryPause); err != nil {
 			return "", err
 		}
 	}

@@ -11,12 +11,16 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"time"
 
 	"pier/api/client"
 )
 
 // maxTokenResponse limits the response of a token service, in bytes.
 const maxTokenResponse = 128 << 10
+
+// maxTokenAge is half of the shortest lifetime that a token may have.
+const maxTokenAge = 30 * time.Second
 
 // bearerRealm matches the login address in a WWW-Authenticate header.
 var bearerRealm = regexp.MustCompile(`(?i)^Bearer\b.*\brealm="(https?://[^"]+)"`)
@@ -87,10 +91,31 @@ func (c *checker) logIn(ctx context.Context) (string, error) {
 		return "", explain(err, dropsAuthorization)
 	}
 
+	if err == nil {
+		c.tokenService = tokenService
+		c.loggedIn = time.Now()
+	}
+
 	if user == "" {
 		return "got an anonymous token, because there are no credentials for this server", err
 	}
 	return "logged in as " + user, err
+}
+
+// renewToken logs in again if the token may expire soon, as it can during a slow pull.
+func (c *checker) renewToken(ctx context.Context) error {
+	if c.tokenService == nil || time.Since(c.loggedIn) < maxTokenAge {
+		return nil
+	}
+
+	token, err := c.fetchToken(ctx, c.tokenService, c.Login)
+	if err != nil {
+		return err
+	}
+
+	c.token = token
+	c.loggedIn = time.Now()
+	return nil
 }
 
 // chooseTokenService returns the address that gets the credentials. Clients send theirs to whichever address the

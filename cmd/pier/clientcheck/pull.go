@@ -31,6 +31,13 @@ func (c *checker) pull(ctx context.Context) (string, error) {
 		return "", err
 	}
 
+	// Clients begin with a HEAD request. It comes second here, because only a GET request's error has an explanation.
+	head := c.manifestRequest(c.Reference)
+	head.method = http.MethodHead
+	if _, err := c.send(ctx, head); err != nil {
+		return "", err
+	}
+
 	var total, largest int64
 	for _, blob := range blobs {
 		if err := c.pullBlob(ctx, blob); err != nil {

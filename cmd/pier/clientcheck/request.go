@@ -17,6 +17,7 @@ import (
 
 	"pier/api/client"
 	"pier/internal/limits"
+	"pier/internal/model"
 	"pier/internal/wait"
 )
 
@@ -71,6 +72,12 @@ func (e *requestError) Unwrap() error { return e.err }
 // request has run. The error is a *requestError, which wraps a *client.Error if the status isn't 2xx. The headers are
 // returned in that case too.
 func (c *checker) send(ctx context.Context, r request) (http.Header, error) {
+	if !r.isLogin {
+		if err := c.renewToken(ctx); err != nil {
+			return nil, err
+		}
+	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
@@ -115,7 +122,7 @@ func (c *checker) exchange(ctx context.Context, sender *http.Client, r request, 
 	if r.header != nil {
 		req.Header = r.header
 	}
-	req.Header.Set("User-Agent", "pier-doctor")
+	req.Header.Set("User-Agent", model.CheckAgent)
 	if !r.isLogin {
 		c.authorize(req)
 	}

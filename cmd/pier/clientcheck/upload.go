@@ -33,6 +33,9 @@ func (c *checker) sendUpload(ctx context.Context) (string, error) {
 	if err := c.checkQuorum(ctx); err != nil {
 		return "", err
 	}
+	if err := c.checkMethods(ctx); err != nil {
+		return "", err
+	}
 
 	err := c.openUpload(ctx)
 	if refusal := refusalOf(err); refusal.Status == http.StatusMethodNotAllowed && refusal.Code == "UNSUPPORTED" {
@@ -72,6 +75,23 @@ func (c *checker) checkQuorum(ctx context.Context) error {
 
 	refusal := &client.Error{Status: http.StatusServiceUnavailable, Message: model.ErrNoQuorum.Error(), NoQuorum: true}
 	return &requestError{method: manifest.method, target: manifest.url, err: refusal}
+}
+
+// checkMethods tries to finish and to cancel an upload that doesn't exist. A refusal by the registry itself shows that
+// both methods get through. A real PUT would store a blob, and without DELETE each check would leave 2 MiB behind.
+func (c *checker) checkMethods(ctx context.Context) error {
+	unknown := c.at("/v2/" + c.Repository + "/blobs/uploads/none")
+
+	for _, method := range []string{http.MethodPut, http.MethodDelete} {
+		_, err := c.send(ctx, request{method: method, url: unknown})
+
+		// Opening the real upload meets the registry's other refusals, and explains them.
+		refusal := refusalOf(err)
+		if err != nil && (refusal.Status == 0 || refusal.IsForeign) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (c *checker) openUpload(ctx context.Context) error {

@@ -256,6 +256,9 @@ func TestClientCheckNamesEachFaultOfTheWay(t *testing.T) {
 			"Host without its port": {setHeader("X-Forwarded-Host", "127.0.0.1"), noLogin, "Host header"},
 			"no sign of HTTPS":      {setHeader("X-Forwarded-Proto", "http"), noConnection, "X-Forwarded-Proto"},
 			"forbidden PATCH":       {only("PATCH", "", respond(http.StatusForbidden, "")), noUpload, "refuses PATCH"},
+			"forbidden PUT":         {only("PUT", "", respond(http.StatusForbidden, "")), noUpload, "refuses PUT"},
+			"forbidden DELETE":      {only("DELETE", "", respond(http.StatusForbidden, "")), noUpload, "refuses DELETE"},
+			"forbidden HEAD":        {only("HEAD", "", respond(http.StatusForbidden, "")), noPull, "refuses HEAD"},
 			"forbidden POST":        {only("POST", "", denial), noUpload, "the account may push"},
 			"unsupported POST":      {only("POST", "", respond(http.StatusMethodNotAllowed, "")), noUpload, "refuses POST"},
 			"body limit":            {only("PATCH", "", respond(http.StatusRequestEntityTooLarge, "")), noUpload, "size"},
@@ -282,9 +285,6 @@ func TestClientCheckNamesEachFaultOfTheWay(t *testing.T) {
 		if s.Must(err); slices.ContainsFunc(findings, client.Finding.IsFailingWork) {
 			t.Errorf("after the checks, the findings are %+v, want no failing work", findings)
 		}
-
-		keepsUploads := s.proxy(only("DELETE", "", respond(http.StatusForbidden, "")))
-		s.want("forbidden DELETE", s.at(keepsUploads), "ok ok ok failed ok", "refuses DELETE")
 	})
 }
 
@@ -378,6 +378,46 @@ func TestClientCheckSaysWhatItSkipsOrCannotProve(t *testing.T) {
 	})
 }
 
+func TestClientCheckOutlastsItsToken(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startCheckedSite(t, 1)
+		s.push(harness.NewImage("team/large", "1", 4<<20, 4<<20, 4<<20, 1<<20))
+
+		began := time.Now()
+		s.want("a slow pull", s.at(s.proxy(only("GET", "/blobs/", trickle(10*time.Second)))), allStepsPass, "")
+		if took := time.Since(began); took < 16*time.Minute {
+			t.Errorf("the pull took %s on the fake clock, want it to outlast a token", took)
+		}
+	})
+}
+
+func TestClientCheckDoesNotHideTheFailuresOfOtherClients(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startCheckedSite(t, 1)
+		node := s.Nodes[0].As(s.root.basic())
+
+		broken := s.NewFragileImage("team/broken", "1")
+		s.push(broken)
+		repair := s.Nodes[0].MakeUnreadable(broken)
+		defer repair()
+
+		for range 4 {
+			s.want("a sound image", s.options, allStepsPass, "")
+			s.want("a sound image, from a second site", s.options, allStepsPass, "")
+			if node.Pull(broken) == nil {
+				t.Fatal("the pull of an unreadable image succeeded, want a failure")
+			}
+			time.Sleep(time.Minute)
+		}
+
+		findings, err := client.Diagnose.Do(t.Context(), s.Nodes[0].Control(), client.None{})
+		s.Must(err)
+		if !slices.ContainsFunc(findings, func(f client.Finding) bool { return f.Check == "layer-pulls" }) {
+			t.Errorf("after four failed pulls, the findings are %+v, want one about the pulls of layers", findings)
+		}
+	})
+}
+
 func TestClientCheckRepeatsWhatARestartBreaks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := startCheckedSite(t, 1)
@@ -445,6 +485,16 @@ func TestClientsCanTellALostQuorum(t *testing.T) {
 		err := client.InspectImage.Run(ctx, api, client.InspectRequest{Repository: img.Repo, Tag: img.Tag})
 		if stale.Load() != model.StaleNoQuorum {
 			t.Errorf("the response %q is marked as %q, want %s", err, stale.Load(), model.StaleNoQuorum)
+		}
+
+		stale.Store("")
+		stranger := client.New(client.Options{
+			Server: s.Nodes[0].URL(), Login: client.Login{Robot: "new", Token: "unknown"}, Dial: s.DialContext,
+			NoteStale: func(reason string) { stale.Store(reason) },
+		})
+		err = client.InspectImage.Run(ctx, stranger, client.InspectRequest{Repository: img.Repo, Tag: img.Tag})
+		if stale.Load() != model.StaleNoQuorum {
+			t.Errorf("the denial %q is marked as %q, want %s", err, stale.Load(), model.StaleNoQuorum)
 		}
 
 		// Later versions may reword their messages, so the detail must tell by itself.
