@@ -90,6 +90,18 @@ func TestNodeWithOutdatedStateProvesNothingMissing(t *testing.T) {
 
 		wantFailure(t, "repo show app -o json", want.exit, want.code)
 		wantFailure(t, "image rm app:1 --yes -o json", want.exit, want.code)
+
+		// An export prints its result even if it fails.
+		exit, _, stderr := runCommandLine(t, "export "+t.TempDir()+"/a.tar app:1 -o json")
+		if exit != want.exit || !strings.Contains(stderr, `"code":"`+want.code) {
+			t.Errorf("an export exited with %d and printed %s, want %d and %s", exit, stderr, want.exit, want.code)
+		}
+
+		useStubNode(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(model.HeaderStale, reason)
+			http.Error(w, `{"errors":[{"code":"DENIED","message":"x"}]}`, http.StatusForbidden)
+		})
+		wantFailure(t, "image tag app:1 stable -o json", want.exit, want.code)
 	}
 }
 

@@ -27,6 +27,14 @@ func wrongBytes(d digest.Digest) error {
 	return fmt.Errorf("%w for the layer %s", ErrWrongBytes, d)
 }
 
+var errNoMatch = errors.New("the source has no images that match")
+
+// SourceLacks reports whether a copy or an export has failed because the source doesn't have what was selected.
+func SourceLacks(err error) bool {
+	_, isMissing := errors.AsType[missingError](err)
+	return isMissing || errors.Is(err, errNoMatch)
+}
+
 // missingError names something that the source lacks. It matches fs.ErrNotExist.
 type missingError string
 

@@ -50,12 +50,15 @@ func NoSuchImage(format string, args ...any) error {
 // LacksQuorum reports whether the node has given its latest response from its own state, for lack of a quorum.
 func (s *Session) LacksQuorum() bool { return s.stale.Load() == model.StaleNoQuorum }
 
+// missCodes holds the codes with which a node says that it lacks something, including an account or a grant.
+var missCodes = []string{"NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", "UNAUTHORIZED", "DENIED"}
+
 // doubtStaleMisses wraps a command, so that it reports an outage if a node with an outdated state doesn't find
 // something. Otherwise a script would take a tag for missing that the other nodes have.
 func (s *Session) doubtStaleMisses(runCommand RunFunc) RunFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		err := runCommand(cmd, args)
-		isMiss := slices.Contains([]string{"NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN"}, client.CodeOf(err))
+		isMiss := slices.Contains(missCodes, client.CodeOf(err))
 
 		var reason string
 		switch {

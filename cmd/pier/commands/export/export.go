@@ -60,6 +60,9 @@ func exportBundle(s *cli.Session, file string, export transfer.ExportOptions) er
 	export.Progress = cli.CopyProgress(bar)
 	bundle, err := transfer.Export(s.Context(), s.Client(), file, export)
 	bar.Clear()
+	if transfer.SourceLacks(err) {
+		err = cli.NoSuchImage("%v", err)
+	}
 	if err != nil {
 		return s.EndEarly(&bundle, &bundle.Omissions, cli.OrInterrupted(s.Cmd, err, "no bundle was written"))
 	}
