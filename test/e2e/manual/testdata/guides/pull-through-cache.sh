@@ -18,3 +18,4 @@ pier upstream set docker.io --fresh 1s
 REGISTRY=registry-1.docker.io push library/alpine:3
 moved() { crane digest registry.lan:5000/docker.io/library/alpine:3 && prints WAITING pier upstream ls docker.io; }
 await moved
+await prints 'state +last sync' pier upstream ls docker.io
