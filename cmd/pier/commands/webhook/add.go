@@ -3,6 +3,7 @@ package webhook
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -45,9 +46,14 @@ func addWebhook(s *cli.Session, args []string, request client.WebhookRequest) er
 
 	lacksRegistry := s.Cmd.Flag("registry").Value.String() == ""
 	usesServerHost := lacksRegistry && s.Server != "" && apply.LacksDefaultRegistry(s.Context(), s.Client())
+	_, host, _ := strings.Cut(s.Server, "://")
 	if usesServerHost {
-		_, host, _ := strings.Cut(s.Server, "://")
 		request.Registry = &host
+	}
+
+	// Messages about findings link to a page, which a host alone would place at https://.
+	if usesServerHost && mayWantFindings(request) {
+		request.Registry = &s.Server
 	}
 
 	_, err := cli.CallAndPrint(s, client.AddWebhook, request, func(w io.Writer, added client.WebhookAdded) {
@@ -65,7 +71,13 @@ func addWebhook(s *cli.Session, args []string, request client.WebhookRequest) er
 
 	if usesServerHost {
 		s.Warn(fmt.Sprintf("events will name images with the host %s; if the receiver expects another host, "+
-			"run `pier webhook set %s --registry HOST`", *request.Registry, request.Name))
+			"run `pier webhook set %s --registry HOST`", host, request.Name))
 	}
 	return nil
+}
+
+func mayWantFindings(request client.WebhookRequest) bool {
+	namesFindings := func(name string) bool { return name == "all" || strings.HasSuffix(name, client.EventVulnerable) }
+	hasType := request.Types != nil && slices.ContainsFunc(*request.Types, namesFindings)
+	return hasType || request.Severity != nil || request.InUse != nil
 }
