@@ -22,6 +22,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
+	"pier/fsm"
 	"pier/cluster/transport"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
@@ -287,8 +288,11 @@ func (s *simulation) collectBesideRelease(via *node, signed image, guest *harnes
 		s.must("delete a tag", err)
 	}
 
+	// Until an upgrade is finalized, a collection skips the whole repository, because it can't spare single images.
+	removesJunk := via.State().Level() >= fsm.UntaggedLevel
+
 	request := client.CollectRequest{Repository: signed.Repo, Trash: s.oneIn(2)}
-	if call(s, s.anyNode(), client.Collect, request) == nil {
+	if call(s, s.anyNode(), client.Collect, request) == nil && removesJunk {
 		s.sleep(propagationTime)
 		_, _, err := via.patient.Want(http.StatusNotFound, http.MethodGet, digestPath(junk), nil)
 		s.must("find that a collected image is gone", err)
