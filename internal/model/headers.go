@@ -35,8 +35,8 @@ const HeaderDirect = "Pier-Direct"
 // CheckAgent is the User-Agent header of `pier doctor --image`.
 const CheckAgent = "pier-doctor"
 
-// HeaderStale marks a response of the admin API, or a denial, that comes from a state that may be outdated. Its value is
-// StaleNoQuorum, or StaleBehind if the node reaches a majority but hasn't caught up.
+// HeaderStale marks a response of the admin API, or a denial, that comes from a state that may be outdated. Its value
+// is StaleNoQuorum, or StaleBehind if the node reaches a majority but hasn't caught up.
 const HeaderStale = "Pier-Stale"
 
 // These are the values of HeaderStale.

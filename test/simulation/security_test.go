@@ -22,8 +22,8 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/cluster/transport"
+	"pier/fsm"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
 	testimage "pier/test/kit/image"
