@@ -50,13 +50,15 @@ func (f Finder) Find(ctx context.Context, s *httpguard.Session, in client.FindRe
 
 	query := report.Query{Text: in.Text, Severity: in.Severity, Fixable: in.Fixable}
 	found := client.Found{Names: report.PackageNames(in.Text)}
-	if mayBeID := strings.Count(in.Text, "-") >= 2; mayBeID {
+	if ids := report.PossibleIDs(in.Text); len(ids) > 0 {
 		view, err := f.overview.View(ctx, s, "")
 		if err != nil {
 			return client.Found{}, err
 		}
 
-		query.Aliases = view.Aliases(ctx, strings.TrimSpace(in.Text))
+		for _, id := range ids {
+			query.Aliases = append(query.Aliases, view.Aliases(ctx, id)...)
+		}
 		found.Aliases = query.Aliases
 		found.AliasesPending = view.Total().Counting > 0
 	}

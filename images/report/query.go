@@ -32,7 +32,7 @@ type Query struct {
 
 // normalized returns the query in lower case, or an error if it is invalid.
 func (q Query) normalized() (Query, error) {
-	q.Text = strings.ToLower(strings.TrimSpace(q.Text))
+	q.Text = cleanSearchText(q.Text)
 	q.Severity = strings.ToLower(q.Severity)
 
 	if (q.Text == "" && !q.hasFilter()) || len(q.Text) > maxSearchText {
@@ -60,7 +60,9 @@ func (q Query) mayNamePackage() bool {
 func (q Query) matchesPackage(name string) bool {
 	name = strings.ToLower(name)
 	isPart := func(text string) bool { return strings.Contains(name, text) }
-	return isPart(q.Text) || slices.ContainsFunc(q.names, isPart) || isNameWithNumber(q.Text, name)
+	isInGroup := strings.HasSuffix(q.Text, ":"+name) // Advisories name a Java package's group, but Grype doesn't.
+
+	return isPart(q.Text) || slices.ContainsFunc(q.names, isPart) || isNameWithNumber(q.Text, name) || isInGroup
 }
 
 // hasID reports whether id is one of the Names of the finding, ignoring case.

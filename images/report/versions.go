@@ -27,8 +27,8 @@ var rangeWords = strings.Fields("version versions v before prior to through up f
 // "lodash@4", "openssl-3.0.7-1.el9" and package URLs do. The words are in lower case, and can include the ID of a
 // vulnerability. It returns nil for other texts.
 func PackageNames(text string) []string {
-	text = strings.ToLower(strings.TrimSpace(text))
-	isPhrase := strings.ContainsFunc(text, unicode.IsSpace)
+	text = cleanSearchText(text)
+	isPhrase := strings.ContainsFunc(text, unicode.IsSpace) || strings.Contains(text, ",")
 	if vulnerabilityID.MatchString(text) && !isPhrase {
 		return nil
 	}
@@ -55,6 +55,22 @@ func PackageNames(text string) []string {
 		return nil
 	}
 	return names
+}
+
+// PossibleIDs returns the words of a search text that could be IDs of vulnerabilities, in lower case. The caller puts
+// their aliases into Query.Aliases.
+func PossibleIDs(text string) []string {
+	words := append(PackageNames(text), cleanSearchText(text))
+	return slices.DeleteFunc(words, func(word string) bool { return strings.Count(word, "-") < 2 })
+}
+
+// cleanSearchText returns a text in lower case, without the punctuation that comes along when people copy a name out of
+// a sentence. Names can begin with a dot, as ".NET" does.
+func cleanSearchText(text string) string {
+	isPunctuation := func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(",;:!?*()[]\"'`“”‘’", c) }
+
+	text = strings.TrimLeftFunc(strings.ToLower(text), isPunctuation)
+	return strings.TrimRightFunc(text, func(c rune) bool { return c == '.' || isPunctuation(c) })
 }
 
 // separatesWords reports whether a character isn't among those of which the names of packages consist.

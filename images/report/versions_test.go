@@ -14,10 +14,11 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 			"xz-utils\u00a05.6.0", "`xz-utils` 5.6.0", "xz-utils@latest", "pkg:deb/debian/xz-utils@5.6.0?arch=amd64",
 			"pkg:deb/debian/xz-utils", "xz-utils:amd64 1:5.6.0", "CVE-2024-3094 xz-utils 5.6.0", "“xz-utils” 5.6.0",
 			"**xz-utils** 5.6.0", "xz-utils–5.6.0", "pkg:deb/debian/xz-utils@5.6.0 is affected",
+			"xz-utils,", "“xz-utils”.", "(xz-utils)", "`xz-utils`:",
 		},
 		"log4j-core": {
 			"org.apache.logging.log4j:log4j-core:2.14.1", "log4j-core-2.14.1.jar", "Apache Log4j 2.14.1",
-			"pkg:maven/org.apache.logging.log4j/log4j-core@2.14.1",
+			"pkg:maven/org.apache.logging.log4j/log4j-core@2.14.1", "org.apache.logging.log4j:log4j-core",
 		},
 		"@babel/core":      {"@babel/core", "@babel/core@7.1.0", "@babel/core ^7", "pkg:npm/%40babel/core@7.1.0"},
 		"golang.org/x/net": {"golang.org/x/net@v0.1.0", "pkg:golang/golang.org/x/net@v0.1.0"},

@@ -134,6 +134,8 @@ func TestSearchCoversVisibleAliases(t *testing.T) {
 
 		for id, want := range map[string]string{
 			"ghsa-a-a": "4 [CVE-2026-1001]", "CVE-2026-1001": "4 [GHSA-a-a]", "ALAS-1-1": "1 []", "GHSA-b-b": "0 []",
+			"(GHSA-a-a).": "4 [CVE-2026-1001]", "GHSA-a-a: zlib 1.3": "4 [CVE-2026-1001]",
+			"CVE-2026-1002,GHSA-a-a": "5 [CVE-2026-1001]",
 		} {
 			found, err := client.Find.Do(t.Context(), s.ci.api, client.FindRequest{Text: id})
 			s.Must(err)
