@@ -156,11 +156,9 @@ func (m *metrics) finished(info *request.Info, r *http.Request, elapsed time.Dur
 	m.bytes.WithLabelValues("in").Add(float64(info.Received()))
 	m.bytes.WithLabelValues("out").Add(float64(info.Sent()))
 
-	if isPushOrPull(r) && info.Route != request.RoutePeer {
+	if isPushOrPull(r) && info.Route != request.RoutePeer && !request.IsCheck(r) {
 		result := resultOf(info)
-		if result == "failed" || !isCheck(r) {
-			m.results.WithLabelValues(result).Inc()
-		}
+		m.results.WithLabelValues(result).Inc()
 
 		if result == "failed" && dependsOnUpstream(info) {
 			m.upstreamFailures.Inc()

@@ -45,6 +45,14 @@ func isAnyOf(err error, targets []error) bool {
 func (a *API) recordOutcome(info *request.Info, r *http.Request, elapsed time.Duration) {
 	info.Attempt.Subject.Size = max(info.Attempt.Subject.Size, info.Received())
 
+	isServed := info.Fault == nil && info.Refusal == nil && info.Status() < http.StatusBadRequest
+	if isServed && info.IsPushOrPull() {
+		a.handshakes.recordServed(r)
+	}
+	if request.IsCheck(r) {
+		return
+	}
+
 	if info.Fault != nil {
 		a.recordFailure(info, r)
 		return
@@ -52,13 +60,6 @@ func (a *API) recordOutcome(info *request.Info, r *http.Request, elapsed time.Du
 	if info.Refusal != nil {
 		a.recordIfUnanswered(info, r, elapsed-info.Transferring())
 		a.recordIfStalled(info)
-		return
-	}
-
-	if info.IsPushOrPull() && info.Status() < http.StatusBadRequest {
-		a.handshakes.recordServed(r)
-	}
-	if isCheck(r) {
 		return
 	}
 
@@ -72,10 +73,6 @@ func (a *API) recordOutcome(info *request.Info, r *http.Request, elapsed time.Du
 		a.cfg.Outcomes.Request(attempt.Work, attempt.Subject, nil)
 	}
 }
-
-// isCheck reports whether a request comes from `pier doctor --image`. Its successes don't count, because in a quiet
-// registry they would outnumber the failures of all real clients.
-func isCheck(r *http.Request) bool { return r.UserAgent() == model.CheckAgent }
 
 // recordIfUnanswered records a failure if the client has given up on a request that hung in this node.
 func (a *API) recordIfUnanswered(info *request.Info, r *http.Request, waited time.Duration) {

@@ -88,7 +88,7 @@ func (h *base) mirrorFor(rt route, s *httpguard.Session) *mirror.Repository {
 // would show that the proxy refuses layers. A client that hangs up has usually sent some data first.
 func (h *base) watchDelivery(r *http.Request, up images.Upload) {
 	isProxied := h.access.IsProxy(r.RemoteAddr) && r.Header.Get("X-Forwarded-For") != ""
-	if !isProxied {
+	if !isProxied || request.IsCheck(r) {
 		return
 	}
 

@@ -140,6 +140,11 @@ func Of(w http.ResponseWriter) *Info { return w.(*Info) }
 // Operator reports whether the request came through the node's control socket.
 func (info *Info) Operator() bool { return info.operator }
 
+// IsCheck reports whether a request comes from `pier doctor --image`, which reports its own results. They don't count
+// toward a node's health. In a quiet registry, the check's successes would outnumber the failures of all real clients,
+// and without those successes, nothing would show that its own failures have ended.
+func IsCheck(r *http.Request) bool { return r.UserAgent() == model.CheckAgent }
+
 // BeginPushOrPull records that the request has been authorized, and moves images: it is part of a push, a pull or a
 // backup. Only such requests delay a planned stop, or show that clients accept the node's certificate. Call it at most
 // once.

@@ -11,7 +11,7 @@ import (
 	"pier/api/client"
 )
 
-const askTheNodes = "run `pier doctor` on a node"
+const askTheNodes = "run `pier doctor` on a node, and read the nodes' logs"
 
 // explainedError is a failure whose likely cause the step itself knows.
 type explainedError struct {

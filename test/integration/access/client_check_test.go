@@ -206,6 +206,13 @@ func (s *checkedSite) wantNoUploads() {
 	}
 }
 
+// failingWork returns the doctor's findings about work that keeps failing.
+func (s *checkedSite) failingWork() []client.Finding {
+	findings, err := client.Diagnose.Do(s.T.Context(), s.Nodes[0].Control(), client.None{})
+	s.Must(err)
+	return slices.DeleteFunc(findings, func(f client.Finding) bool { return !f.IsFailingWork() })
+}
+
 func TestClientCheckNamesEachFaultOfTheWay(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := startCheckedSite(t, 1)
@@ -281,9 +288,8 @@ func TestClientCheckNamesEachFaultOfTheWay(t *testing.T) {
 		s.want("closed port", s.at("https://127.0.0.1:1"), noConnection, "UNREACHABLE")
 
 		s.wantNoUploads()
-		findings, err := client.Diagnose.Do(t.Context(), s.Nodes[0].Control(), client.None{})
-		if s.Must(err); slices.ContainsFunc(findings, client.Finding.IsFailingWork) {
-			t.Errorf("after the checks, the findings are %+v, want no failing work", findings)
+		if findings := s.failingWork(); len(findings) > 0 {
+			t.Errorf("after the checks, the failing work is %+v, want none", findings)
 		}
 	})
 }
@@ -410,10 +416,56 @@ func TestClientCheckDoesNotHideTheFailuresOfOtherClients(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 
-		findings, err := client.Diagnose.Do(t.Context(), s.Nodes[0].Control(), client.None{})
-		s.Must(err)
+		findings := s.failingWork()
 		if !slices.ContainsFunc(findings, func(f client.Finding) bool { return f.Check == "layer-pulls" }) {
 			t.Errorf("after four failed pulls, the findings are %+v, want one about the pulls of layers", findings)
+		}
+	})
+}
+
+func TestClientCheckDoesNotHideAProxyThatRefusesLargerLayers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startCheckedSite(t, 1)
+
+		for range 5 {
+			for range 3 {
+				s.want("a small upload", s.options, allStepsPass, "")
+				time.Sleep(time.Minute)
+			}
+
+			// The proxy passes on the opening of a client's upload, and refuses its data.
+			_, _, err := s.Nodes[0].As(s.root.basic()).Want(http.StatusAccepted, "POST", "/v2/team/large/blobs/uploads/", nil,
+				"X-Forwarded-For", "192.0.2.1", "X-Forwarded-Proto", "https")
+			s.Must(err)
+		}
+		time.Sleep(2 * time.Minute)
+
+		if findings := s.failingWork(); len(findings) != 1 || findings[0].Check != "proxied-uploads" {
+			t.Errorf("after five refused layers, the failing work is %+v, want the uploads through the proxy", findings)
+		}
+	})
+}
+
+func TestClientCheckLeavesNoFindingAfterARepair(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startCheckedSite(t, 1)
+		fragile := s.NewFragileImage("team/large", "1")
+		s.push(fragile)
+
+		repair := s.Nodes[0].MakeUnreadable(fragile)
+		for range 3 {
+			s.want("an unreadable image", s.options, "ok ok ok ok failed", "")
+			time.Sleep(time.Minute)
+		}
+
+		repair()
+		for range 3 {
+			s.want("a repaired image", s.options, allStepsPass, "")
+			time.Sleep(time.Minute)
+		}
+
+		if findings := s.failingWork(); len(findings) > 0 {
+			t.Errorf("after the repair, the failing work is %+v, want none", findings)
 		}
 	})
 }
