@@ -36,6 +36,9 @@ func (c *checker) sendUpload(ctx context.Context) (string, error) {
 	if err := c.checkMethods(ctx); err != nil {
 		return "", err
 	}
+	if err := c.checkQuery(ctx); err != nil {
+		return "", err
+	}
 
 	err := c.openUpload(ctx)
 	if refusal := refusalOf(err); refusal.Status == http.StatusMethodNotAllowed && refusal.Code == "UNSUPPORTED" {
@@ -77,21 +80,44 @@ func (c *checker) checkQuorum(ctx context.Context) error {
 	return &requestError{method: manifest.method, target: manifest.url, err: refusal}
 }
 
-// checkMethods tries to finish and to cancel an upload that doesn't exist. A refusal by the registry itself shows that
-// both methods get through. A real PUT would store a blob, and without DELETE each check would leave 2 MiB behind.
+// checkMethods sends the requests of a push that the check can't really make, in a form that the registry refuses. The
+// right status shows that they get through, even if a proxy has replaced the body with its own error page. A real PUT
+// would store something, and without DELETE each check would leave 2 MiB behind.
 func (c *checker) checkMethods(ctx context.Context) error {
-	unknown := c.at("/v2/" + c.Repository + "/blobs/uploads/none")
-
-	for _, method := range []string{http.MethodPut, http.MethodDelete} {
-		_, err := c.send(ctx, request{method: method, url: unknown})
-
-		// Opening the real upload meets the registry's other refusals, and explains them.
-		refusal := refusalOf(err)
-		if err != nil && (refusal.Status == 0 || refusal.IsForeign) {
+	for _, probe := range []struct {
+		method, path string
+		status       int
+	}{
+		{http.MethodHead, "/blobs/sha256:none", http.StatusBadRequest},
+		{http.MethodPut, "/blobs/uploads/none", http.StatusNotFound},
+		{http.MethodDelete, "/blobs/uploads/none", http.StatusNotFound},
+		{http.MethodPut, "/manifests/sha256:none", http.StatusBadRequest},
+	} {
+		_, err := c.send(ctx, request{method: probe.method, url: c.at("/v2/" + c.Repository + probe.path)})
+		if err == nil {
+			return explain(fmt.Errorf("an invalid %s request has succeeded", probe.method),
+				"a proxy changes the status of errors; make it pass the status on")
+		}
+		if statusOf(err) != probe.status {
 			return err
 		}
 	}
 	return nil
+}
+
+// checkQuery checks that the registry receives the query of a URL, without which no upload can be finished. It asks for
+// an invalid number of tags, because a refused upload would add a line to the audit log each time.
+func (c *checker) checkQuery(ctx context.Context) error {
+	tags := c.at("/v2/" + c.Repository + "/tags/list")
+	tags.RawQuery = "n=none"
+
+	// Any failure will do, because a proxy may also forbid listings, which a push doesn't need.
+	if _, err := c.send(ctx, request{method: http.MethodGet, url: tags}); err != nil {
+		return nil
+	}
+
+	return explain(errors.New("the registry hasn't received the query of a request"),
+		"a proxy drops the part of the URL after the question mark; make it pass the whole URL on")
 }
 
 func (c *checker) openUpload(ctx context.Context) error {

@@ -248,6 +248,15 @@ func TestClientCheckNamesEachFaultOfTheWay(t *testing.T) {
 		})
 		denial := respond(http.StatusForbidden, `{"errors":[{"code":"DENIED","message":"no"}]}`)
 		stripped := setHeader("Authorization", "")
+		forbid := respond(http.StatusForbidden, "")
+		dropQuery := func(w http.ResponseWriter, r *http.Request, pass http.HandlerFunc) {
+			r.URL.RawQuery = ""
+			pass(w, r)
+		}
+		errorPage := rewrite(func(r *httptest.ResponseRecorder) {
+			r.Header().Del("Content-Length")
+			r.Body = bytes.NewBufferString("<h1>Sorry</h1>")
+		})
 
 		for what, c := range map[string]struct {
 			fault          fault
@@ -262,10 +271,16 @@ func TestClientCheckNamesEachFaultOfTheWay(t *testing.T) {
 			"stripped tokens":       {only("GET", "/v2/", stripped), noLogin, "Authorization"},
 			"Host without its port": {setHeader("X-Forwarded-Host", "127.0.0.1"), noLogin, "Host header"},
 			"no sign of HTTPS":      {setHeader("X-Forwarded-Proto", "http"), noConnection, "X-Forwarded-Proto"},
-			"forbidden PATCH":       {only("PATCH", "", respond(http.StatusForbidden, "")), noUpload, "refuses PATCH"},
-			"forbidden PUT":         {only("PUT", "", respond(http.StatusForbidden, "")), noUpload, "refuses PUT"},
-			"forbidden DELETE":      {only("DELETE", "", respond(http.StatusForbidden, "")), noUpload, "refuses DELETE"},
-			"forbidden HEAD":        {only("HEAD", "", respond(http.StatusForbidden, "")), noPull, "refuses HEAD"},
+			"forbidden PATCH":       {only("PATCH", "", forbid), noUpload, "refuses PATCH"},
+			"forbidden PUT":         {only("PUT", "", forbid), noUpload, "refuses PUT"},
+			"forbidden DELETE":      {only("DELETE", "", forbid), noUpload, "refuses DELETE"},
+			"forbidden HEAD":        {only("HEAD", "/manifests/", forbid), noPull, "refuses HEAD"},
+			"forbidden manifests":   {only("PUT", "/manifests/", forbid), noUpload, "refuses PUT"},
+			"forbidden blob HEAD":   {only("HEAD", "/blobs/", forbid), noUpload, "refuses HEAD"},
+			"PUT denied in JSON":    {only("PUT", "", denial), noUpload, "the account may push"},
+			"dropped query":         {only("GET", "/v2/", dropQuery), noUpload, "question mark"},
+			"own error pages":       {only("PUT", "", errorPage), allStepsPass, ""},
+			"errors as successes":   {only("PUT", "", respond(http.StatusOK, "")), noUpload, "changes the status"},
 			"forbidden POST":        {only("POST", "", denial), noUpload, "the account may push"},
 			"unsupported POST":      {only("POST", "", respond(http.StatusMethodNotAllowed, "")), noUpload, "refuses POST"},
 			"body limit":            {only("PATCH", "", respond(http.StatusRequestEntityTooLarge, "")), noUpload, "size"},
