@@ -44,7 +44,8 @@ type Options struct {
 	Lookup func(ctx context.Context, host string) ([]string, error)
 	// Warn is called with the text of each Warning header in a response. It may be nil.
 	Warn func(text string)
-	// NoteStale is called with the value of model.HeaderStale in each response, even if it is empty. It may be nil.
+	// NoteStale is called with the value of model.HeaderStale in each response that has one. After a denial without that
+	// header, it is called with "", because the node has a leader then. NoteStale may be nil.
 	NoteStale func(reason string)
 	// ReadTimeout limits each call that is declared as a Read. Zero means no limit.
 	ReadTimeout time.Duration
@@ -201,8 +202,10 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 		}
 	}
 
-	if c.noteStale != nil {
-		c.noteStale(resp.Header.Get(model.HeaderStale))
+	stale := resp.Header.Get(model.HeaderStale)
+	isDenial := resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden
+	if c.noteStale != nil && (stale != "" || isDenial) {
+		c.noteStale(stale)
 	}
 
 	if resp.StatusCode/100 != 2 {

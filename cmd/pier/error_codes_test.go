@@ -83,18 +83,23 @@ func TestNodeWithOutdatedStateProvesNothingMissing(t *testing.T) {
 		exit int
 		code string
 	}{model.StaleNoQuorum: {cli.ExitNoQuorum, "NO_QUORUM"}, model.StaleBehind: {cli.ExitFailure, "UNAVAILABLE"}} {
-		useStubNode(t, func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set(model.HeaderStale, reason)
+		// As on a real node, the responses of the registry API aren't marked.
+		useStubNode(t, func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.URL.Path, "/api/") {
+				w.Header().Set(model.HeaderStale, reason)
+			}
 			_, _ = io.WriteString(w, "null")
 		})
 
 		wantFailure(t, "repo show app -o json", want.exit, want.code)
 		wantFailure(t, "image rm app:1 --yes -o json", want.exit, want.code)
 
-		// An export prints its result even if it fails.
-		exit, _, stderr := runCommandLine(t, "export "+t.TempDir()+"/a.tar app:1 -o json")
-		if exit != want.exit || !strings.Contains(stderr, `"code":"`+want.code) {
-			t.Errorf("an export exited with %d and printed %s, want %d and %s", exit, stderr, want.exit, want.code)
+		// These commands print their results even if they fail.
+		for _, line := range []string{"export " + t.TempDir() + "/a.tar app:1", "scan run app:v* --exec true"} {
+			exit, _, stderr := runCommandLine(t, line+" -o json")
+			if exit != want.exit || !strings.Contains(stderr, `"code":"`+want.code) {
+				t.Errorf("pier %s exited with %d and printed %s, want %d and %s", line, exit, stderr, want.exit, want.code)
+			}
 		}
 
 		useStubNode(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -102,6 +107,9 @@ func TestNodeWithOutdatedStateProvesNothingMissing(t *testing.T) {
 			http.Error(w, `{"errors":[{"code":"DENIED","message":"x"}]}`, http.StatusForbidden)
 		})
 		wantFailure(t, "image tag app:1 stable -o json", want.exit, want.code)
+
+		useStandardInput(t, "a password")
+		wantFailure(t, "auth login -u ann --password-stdin -o json", want.exit, want.code)
 	}
 }
 

@@ -348,7 +348,7 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 			return
 		}
 		if isMissing(err) {
-			err = missingError("this repository")
+			err = errNoRepository
 		}
 
 		if err != nil {

@@ -27,12 +27,15 @@ func wrongBytes(d digest.Digest) error {
 	return fmt.Errorf("%w for the layer %s", ErrWrongBytes, d)
 }
 
-var errNoMatch = errors.New("the source has no images that match")
+var (
+	errNoMatch            = errors.New("the source has no images that match")
+	errNoRepository error = missingError("this repository")
+)
 
-// SourceLacks reports whether a copy or an export has failed because the source doesn't have what was selected.
+// SourceLacks reports whether a copy or an export has failed because the source doesn't have what was selected. An
+// image that lacks one of its parts doesn't count, because it exists.
 func SourceLacks(err error) bool {
-	_, isMissing := errors.AsType[missingError](err)
-	return isMissing || errors.Is(err, errNoMatch)
+	return errors.Is(err, errNoMatch) || errors.Is(err, errNoRepository)
 }
 
 // missingError names something that the source lacks. It matches fs.ErrNotExist.

@@ -47,7 +47,10 @@ func NoSuchImage(format string, args ...any) error {
 	return &client.Error{Status: http.StatusNotFound, Code: "MANIFEST_UNKNOWN", Message: fmt.Sprintf(format, args...)}
 }
 
-// LacksQuorum reports whether the node has given its latest response from its own state, for lack of a quorum.
+// NoteStale is the value of client.Options.NoteStale for the clients of a command.
+func (s *Session) NoteStale(reason string) { s.stale.Store(reason) }
+
+// LacksQuorum reports whether the node has answered this command from its own state, for lack of a quorum.
 func (s *Session) LacksQuorum() bool { return s.stale.Load() == model.StaleNoQuorum }
 
 // missCodes holds the codes with which a node says that it lacks something, including an account or a grant.

@@ -35,7 +35,7 @@ type Session struct {
 	isLastLogin bool
 	// isClient is true if the command must reach the registry as Docker would. See PrepareAsClient.
 	isClient bool
-	// stale holds the value of model.HeaderStale in the latest response, as a string.
+	// stale holds the latest argument of NoteStale, as a string.
 	stale atomic.Value
 	// Warn prints a warning on standard error, unless the same warning was printed before.
 	Warn func(text string)
@@ -196,7 +196,7 @@ func (s *Session) Client() *client.Client {
 		Server:      s.Server,
 		Login:       login,
 		Warn:        s.Warn,
-		NoteStale:   func(reason string) { s.stale.Store(reason) },
+		NoteStale:   s.NoteStale,
 		ReadTimeout: readTimeout,
 	})
 }

@@ -157,7 +157,7 @@ func (l *loginFlags) run(s *cli.Session, provider string) error {
 	}
 
 	l.cert.CA = pem + "\n" + cli.InstalledCA(s.Server)
-	api := client.New(client.Options{Server: s.Server, Login: l.cert, Warn: s.Warn})
+	api := client.New(client.Options{Server: s.Server, Login: l.cert, Warn: s.Warn, NoteStale: s.NoteStale})
 	user, login, err := l.authenticate(s.Cmd, api, provider)
 	if err != nil {
 		return err

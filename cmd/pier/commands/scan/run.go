@@ -324,11 +324,15 @@ func (o *scanOptions) verdict(skipped scan.Skipped) error {
 			"--allow-unknown accepts those that the scanner couldn't assess")
 	}
 
+	message := strings.Join(problems, "\npier: ")
+
 	switch {
 	case o.lackedQuorum:
-		return &cli.ExitError{Code: cli.ExitNoQuorum, Err: errors.New(strings.Join(problems, "\npier: "))}
-	case len(problems) > 0:
-		return errors.New(strings.Join(problems, "\npier: "))
+		return &cli.ExitError{Code: cli.ExitNoQuorum, Err: errors.New(message)}
+	case len(problems) > len(skipped.Unmatched):
+		return errors.New(message)
+	case len(skipped.Unmatched) > 0:
+		return cli.NoSuchImage("%s", message)
 	case o.rejected > 0:
 		err := fmt.Errorf("%s failed --fail-on %s; list the findings with `%s`",
 			cli.Counted(o.rejected, "image"), o.threshold.FailOn, o.findCommand())

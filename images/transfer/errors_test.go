@@ -21,3 +21,10 @@ func TestLostQuorumEndsATransfer(t *testing.T) {
 		}
 	}
 }
+
+// A script would otherwise take the loss of a layer for a tag that has never been pushed.
+func TestImageWithoutALayerIsNotMissing(t *testing.T) {
+	if err := missingLayer("sha256:1"); SourceLacks(err) {
+		t.Errorf("SourceLacks(%q) = true, want false", err)
+	}
+}
