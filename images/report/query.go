@@ -27,7 +27,8 @@ type Query struct {
 	// Aliases lists other IDs of the vulnerability that Text names.
 	Aliases []string
 
-	names []string // the result of PackageNames
+	names  []string // the result of PackageNames
+	folded []string // Text and names, after foldName
 }
 
 // normalized returns the query in lower case, or an error if it is invalid.
@@ -43,26 +44,27 @@ func (q Query) normalized() (Query, error) {
 	}
 
 	q.names = PackageNames(q.Text)
+	for _, word := range append([]string{q.Text}, q.names...) {
+		q.folded = append(q.folded, foldName(word))
+	}
 	return q, nil
 }
 
 func (q Query) hasFilter() bool { return q.Severity != "" || q.Fixable }
 
 // vulnerabilityID matches the usual forms of IDs in lower case, such as cve-2026-1234 and rhsa-2026:1234.
-var vulnerabilityID = regexp.MustCompile(`^(cve|ghsa)-|^[a-z-]+-\d{4}[-:]\d+$`)
+var vulnerabilityID = regexp.MustCompile(`^(cve|ghsa)-[a-z0-9-]*$|^[a-z-]+-\d{4}[-:]\d+$`)
 
 // mayNamePackage reports whether a normalized query could be looking for a package, even one without findings.
 func (q Query) mayNamePackage() bool {
-	isOnlyID := vulnerabilityID.MatchString(q.Text) && len(q.names) == 0
-	return !q.hasFilter() && !slices.Contains(severityNames, q.Text) && !isOnlyID
+	return !q.hasFilter() && !slices.Contains(severityNames, q.Text) && !vulnerabilityID.MatchString(q.Text)
 }
 
 func (q Query) matchesPackage(name string) bool {
-	name = strings.ToLower(name)
-	isPart := func(text string) bool { return strings.Contains(name, text) }
-	isInGroup := strings.HasSuffix(q.Text, ":"+name) // Advisories name a Java package's group, but Grype doesn't.
+	folded := foldName(name)
+	matches := func(word string) bool { return strings.Contains(folded, word) || hasInPath(word, folded) }
 
-	return isPart(q.Text) || slices.ContainsFunc(q.names, isPart) || isNameWithNumber(q.Text, name) || isInGroup
+	return slices.ContainsFunc(q.folded, matches) || isNameWithNumber(q.Text, strings.ToLower(name))
 }
 
 // hasID reports whether id is one of the Names of the finding, ignoring case.

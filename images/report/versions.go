@@ -17,7 +17,7 @@ var (
 	// versionStart matches the beginning of any version, including one with a prefix, such as go1.21 or b3561.
 	versionStart = regexp.MustCompile(`^[a-z]{0,2}\d`)
 	// fileVersion matches the end of a file name such as log4j-core-2.14.1.jar.
-	fileVersion = regexp.MustCompile(`[-_/]v?\d+\.\d.*`)
+	fileVersion = regexp.MustCompile(`[-_/.]v?\d+\.\d.*`)
 )
 
 // rangeWords holds the words with which advisories describe a range of versions.
@@ -28,19 +28,22 @@ var rangeWords = strings.Fields("version versions v before prior to through up f
 // vulnerability. It returns nil for other texts.
 func PackageNames(text string) []string {
 	text = cleanSearchText(text)
-	isPhrase := strings.ContainsFunc(text, unicode.IsSpace) || strings.Contains(text, ",")
-	if vulnerabilityID.MatchString(text) && !isPhrase {
+	if vulnerabilityID.MatchString(text) {
 		return nil
 	}
 	if purl, _ := splitPackageURL(text); purl != "" {
 		return strings.Fields(nameInPackageURL(purl))
 	}
 
+	isPhrase := strings.ContainsFunc(text, unicode.IsSpace) || strings.Contains(text, ",")
+
 	// A leading @ belongs to the name of a scoped package, such as @babel/core.
 	hasVersion := strings.LastIndexByte(text, '@') > 0 || (isPhrase && strings.ContainsFunc(text, unicode.IsDigit))
 
+	words := strings.FieldsFunc(text, separatesWords)
+
 	var names []string
-	for i, word := range strings.FieldsFunc(text, separatesWords) {
+	for i, word := range words {
 		name := fileVersion.ReplaceAllString(word, "")
 		hasVersion = hasVersion || name != word || (i > 0 && versionStart.MatchString(word))
 
@@ -53,6 +56,9 @@ func PackageNames(text string) []string {
 
 	if !hasVersion {
 		return nil
+	}
+	if len(names) == 0 && len(words) > 1 {
+		return words[:1] // The name looks like a version, as v8 does.
 	}
 	return names
 }
@@ -86,6 +92,25 @@ func nameInPackageURL(purl string) string {
 	}
 	return name[strings.LastIndexByte(name, '/')+1:] // The namespace names a distribution or a Maven group.
 }
+
+// foldName returns the form in which the names of packages are compared. Python takes "-", "_" and "." for the same
+// character (PEP 503), and scanners differ in which of them they report.
+func foldName(name string) string {
+	return strings.Map(func(c rune) rune {
+		if c == '_' || c == '.' {
+			return '-'
+		}
+		return unicode.ToLower(c)
+	}, name)
+}
+
+// hasInPath reports whether a path has a name among its segments. Advisories give a Java package with its group, and a
+// Go package that is only a part of the module that reports list.
+func hasInPath(path, name string) bool {
+	return name != "" && strings.Contains(path, name) && strings.Contains(asPath(path), asPath(name))
+}
+
+func asPath(text string) string { return "/" + strings.ReplaceAll(text, ":", "/") + "/" }
 
 // isNameWithNumber reports whether a text consists of a package's name and something that begins with a number, as
 // "systemd-252-14.el9" does. Unlike a dotted version, that could also be a name, such as gcc-12.
