@@ -31,6 +31,7 @@ type unmatchedPatterns struct {
 
 	mu          sync.Mutex
 	ahead, tags []string
+	hasSeenTags bool // Without any tags to choose from, the patterns for tags aren't to blame.
 }
 
 func newUnmatchedPatterns(u Upstream) *unmatchedPatterns {
@@ -55,6 +56,7 @@ func (p *unmatchedPatterns) recordListing(repo oci.Repo, listed []transfer.Image
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	p.hasSeenTags = p.hasSeenTags || len(listed) > 0
 	if err != nil && !errors.Is(err, remote.ErrNotFound) {
 		p.tags = nil
 	}
@@ -73,6 +75,10 @@ func (p *unmatchedPatterns) notes() []transfer.Note {
 	for _, text := range p.ahead {
 		notes = append(notes, transfer.Note{Image: text, Text: noRepositoryMatches})
 	}
+	if !p.hasSeenTags {
+		return notes
+	}
+
 	for _, text := range p.tags {
 		notes = append(notes, transfer.Note{Image: text, Text: noTagMatches})
 	}

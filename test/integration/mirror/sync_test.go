@@ -169,6 +169,7 @@ func TestSyncNamesThePatternsThatSelectNothing(t *testing.T) {
 		for _, test := range []struct{ ahead, tags, want []string }{
 			{ahead: []string{"apps/**", "platfrom/**"}, want: []string{"platfrom/**"}},
 			{ahead: []string{"apps/**", "platform/dns"}, tags: []string{"v1.*", "stable"}, want: []string{"v1.*"}},
+			{ahead: []string{"platfrom/**"}, tags: []string{"stable"}, want: []string{"platfrom/**"}},
 			{ahead: []string{"apps/**", "**"}, tags: []string{"1.*", "stable", "*"}},
 		} {
 			s.setUpstream(func(u *mirror.Upstream) { u.Ahead, u.Tags = test.ahead, test.tags })
