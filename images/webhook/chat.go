@@ -183,7 +183,7 @@ func (image listedImage) text(registry string) string {
 		details = append(details, "also tagged "+enumerate(others, f.MoreTags))
 	}
 	if platforms := slices.Compact(slices.Sorted(slices.Values(image.platforms))); platforms[0] != "" {
-		details = append(details, enumerate(platforms, false))
+		details = append(details, quote(enumerate(platforms, false)))
 	}
 
 	name := hostOf(registry) + "/" + nameOf(image.Event)
@@ -219,7 +219,7 @@ func describeFinding(f fsm.Finding) string {
 	return text
 }
 
-// quote marks a text from a report as code, so that the chat doesn't turn it into a mention or a link.
+// quote marks a text from a report or an image as code, so that the chat doesn't turn it into a mention or a link.
 func quote(text string) string {
 	return "`" + strings.TrimSpace(strings.ReplaceAll(text, "`", "'")) + "`"
 }

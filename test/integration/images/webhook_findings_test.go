@@ -294,7 +294,7 @@ func TestPlatformsAreNamedAndShareAChatMessage(t *testing.T) {
 		}
 
 		cloud.wantAnnounced("the scans of two platforms", "v1 linux/amd64 edge : CVE-1", "v1 linux/arm64 edge : CVE-1")
-		wantParts(t, "the chat", chat.chat(), "app:v1 (linux/amd64, linux/arm64) has", img.Digest.String())
+		wantParts(t, "the chat", chat.chat(), "app:v1 (`linux/amd64, linux/arm64`) has", img.Digest.String())
 	})
 }
 
