@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
@@ -59,6 +60,9 @@ func (f Finder) Find(ctx context.Context, s *httpguard.Session, in client.FindRe
 		for _, id := range ids {
 			query.Aliases = append(query.Aliases, view.Aliases(ctx, id)...)
 		}
+
+		slices.Sort(query.Aliases)
+		query.Aliases = slices.Compact(query.Aliases)
 		found.Aliases = query.Aliases
 		found.AliasesPending = view.Total().Counting > 0
 	}

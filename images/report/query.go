@@ -28,6 +28,7 @@ type Query struct {
 	Aliases []string
 
 	names  []string // the result of PackageNames
+	ids    []string // the result of PossibleIDs
 	folded []string // Text and names, after foldName
 }
 
@@ -44,6 +45,7 @@ func (q Query) normalized() (Query, error) {
 	}
 
 	q.names = PackageNames(q.Text)
+	q.ids = PossibleIDs(q.Text)
 	for _, word := range append([]string{q.Text}, q.names...) {
 		q.folded = append(q.folded, foldName(word))
 	}
@@ -82,7 +84,7 @@ func (s Summary) Named(ids ...string) []Result {
 
 func (q Query) matchesFinding(f Finding) bool {
 	isOpen := f.Dismissal == nil
-	hasID := f.hasID(q.Text) || slices.ContainsFunc(q.Aliases, f.hasID) || slices.ContainsFunc(q.names, f.hasID)
+	hasID := f.hasID(q.Text) || slices.ContainsFunc(q.Aliases, f.hasID) || slices.ContainsFunc(q.ids, f.hasID)
 	isNamed := hasID || (isOpen && strings.EqualFold(f.Severity.String(), q.Text))
 	if !q.hasFilter() {
 		return isNamed

@@ -12,20 +12,22 @@ import (
 // therefore looks for the name alone, and shows the versions. In doubt, it lists too much.
 
 var (
-	// versionWord matches a word that can't be a package's name, such as 643, v4, 5.6.0-1 or 2024a, but not 7zip.
-	versionWord = regexp.MustCompile(`^v?\d+(\.\d.*|[a-z]?\d*)$`)
+	// versionWord matches a word that can't be a package's name, such as 643, v4.1, 5.6.0-1 or 2024a, but not 7zip or v8.
+	versionWord = regexp.MustCompile(`^(v?\d+\.\d.*|\d+[a-z]?\d*)$`)
 	// versionStart matches the beginning of any version, including one with a prefix, such as go1.21 or b3561.
 	versionStart = regexp.MustCompile(`^[a-z]{0,2}\d`)
 	// fileVersion matches the end of a file name such as log4j-core-2.14.1.jar.
 	fileVersion = regexp.MustCompile(`[-_/.]v?\d+\.\d.*`)
+	// idInText finds the common IDs of vulnerabilities even inside a word, such as an advisory's URL.
+	idInText = regexp.MustCompile(`cve-\d{4}-\d+|ghsa(-[a-z0-9]{4}){3}|[a-z]+-\d{4}:\d+`)
 )
 
 // rangeWords holds the words with which advisories describe a range of versions.
 var rangeWords = strings.Fields("version versions v before prior to through up from below and or of in earlier later")
 
 // PackageNames returns the words to search for if a text combines a package with a version, as "xz-utils 5.6.0",
-// "lodash@4", "openssl-3.0.7-1.el9" and package URLs do. The words are in lower case, and can include the ID of a
-// vulnerability. It returns nil for other texts.
+// "lodash@4", "openssl-3.0.7-1.el9" and package URLs do, or if it is a list. The words are in lower case, and can
+// include the ID of a vulnerability. It returns nil for other texts.
 func PackageNames(text string) []string {
 	text = cleanSearchText(text)
 	if vulnerabilityID.MatchString(text) {
@@ -35,15 +37,14 @@ func PackageNames(text string) []string {
 		return strings.Fields(nameInPackageURL(purl))
 	}
 
-	isPhrase := strings.ContainsFunc(text, unicode.IsSpace) || strings.Contains(text, ",")
+	isPhrase := strings.ContainsFunc(text, unicode.IsSpace)
+	isList := strings.ContainsAny(text, ",;")
 
 	// A leading @ belongs to the name of a scoped package, such as @babel/core.
 	hasVersion := strings.LastIndexByte(text, '@') > 0 || (isPhrase && strings.ContainsFunc(text, unicode.IsDigit))
 
-	words := strings.FieldsFunc(text, separatesWords)
-
 	var names []string
-	for i, word := range words {
+	for i, word := range strings.FieldsFunc(text, separatesWords) {
 		name := fileVersion.ReplaceAllString(word, "")
 		hasVersion = hasVersion || name != word || (i > 0 && versionStart.MatchString(word))
 
@@ -54,20 +55,31 @@ func PackageNames(text string) []string {
 		}
 	}
 
-	if !hasVersion {
+	if !hasVersion && !isList {
 		return nil
-	}
-	if len(names) == 0 && len(words) > 1 {
-		return words[:1] // The name looks like a version, as v8 does.
 	}
 	return names
 }
 
 // PossibleIDs returns the words of a search text that could be IDs of vulnerabilities, in lower case. The caller puts
-// their aliases into Query.Aliases.
+// their aliases into Query.Aliases. Looking those up reads reports, so each word appears only once, and a text that is
+// too long for a search has none.
 func PossibleIDs(text string) []string {
-	words := append(PackageNames(text), cleanSearchText(text))
-	return slices.DeleteFunc(words, func(word string) bool { return strings.Count(word, "-") < 2 })
+	text = cleanSearchText(text)
+	if len(text) > maxSearchText {
+		return nil
+	}
+
+	words := PackageNames(text)
+	if len(words) == 0 {
+		words = []string{text}
+	}
+
+	words = slices.DeleteFunc(words, func(word string) bool { return strings.Count(word, "-") < 2 })
+	words = append(words, idInText.FindAllString(text, -1)...)
+
+	slices.Sort(words)
+	return slices.Compact(words)
 }
 
 // cleanSearchText returns a text in lower case, without the punctuation that comes along when people copy a name out of
@@ -75,7 +87,8 @@ func PossibleIDs(text string) []string {
 func cleanSearchText(text string) string {
 	isPunctuation := func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(",;:!?*()[]\"'`“”‘’", c) }
 
-	text = strings.TrimLeftFunc(strings.ToLower(text), isPunctuation)
+	text = strings.ReplaceAll(strings.ToLower(text), "\u2011", "-") // Web pages keep IDs together with this hyphen.
+	text = strings.TrimLeftFunc(text, isPunctuation)
 	return strings.TrimRightFunc(text, func(c rune) bool { return c == '.' || isPunctuation(c) })
 }
 
@@ -107,7 +120,8 @@ func foldName(name string) string {
 // hasInPath reports whether a path has a name among its segments. Advisories give a Java package with its group, and a
 // Go package that is only a part of the module that reports list.
 func hasInPath(path, name string) bool {
-	return name != "" && strings.Contains(path, name) && strings.Contains(asPath(path), asPath(name))
+	isScoped := strings.HasPrefix(path, "@") // @types/node has nothing to do with node.
+	return name != "" && !isScoped && strings.Contains(path, name) && strings.Contains(asPath(path), asPath(name))
 }
 
 func asPath(text string) string { return "/" + strings.ReplaceAll(text, ":", "/") + "/" }

@@ -14,7 +14,7 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 			"xz-utils\u00a05.6.0", "`xz-utils` 5.6.0", "xz-utils@latest", "pkg:deb/debian/xz-utils@5.6.0?arch=amd64",
 			"pkg:deb/debian/xz-utils", "xz-utils:amd64 1:5.6.0", "CVE-2024-3094 xz-utils 5.6.0", "“xz-utils” 5.6.0",
 			"**xz-utils** 5.6.0", "xz-utils–5.6.0", "pkg:deb/debian/xz-utils@5.6.0 is affected",
-			"xz-utils,", "“xz-utils”.", "(xz-utils)", "`xz-utils`:", "CVE-2024-3094:xz-utils@5.6.0",
+			"xz-utils,", "“xz-utils”.", "(xz-utils)", "`xz-utils`:", "CVE-2024-3094:xz-utils@5.6.0", "openssl,xz-utils",
 		},
 		"log4j-core": {
 			"org.apache.logging.log4j:log4j-core:2.14.1", "log4j-core-2.14.1.jar", "Apache Log4j 2.14.1",
@@ -25,7 +25,7 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 		"golang.org/x/net":  {"golang.org/x/net@v0.1.0", "pkg:golang/golang.org/x/net@v0.1.0", "golang.org/x/net/http2@v0.1.0"},
 		"Newtonsoft.Json":   {"Newtonsoft.Json.12.0.1"},
 		"typing-extensions": {"typing_extensions==4.0.0", "typing.extensions"},
-		"v8":                {"v8@11.2", "V8 11.2"},
+		"v8":                {"v8@11.2", "V8 11.2", "Google V8 11.2"},
 		"stdlib":            {"stdlib go1.21.0"},
 		"systemd":           {"systemd 252", "systemd-252", "systemd-252-14.el9.x86_64"},
 		"389-ds-base":       {"389-ds-base", "Red Hat 389-ds-base 2.3.1"},
@@ -53,6 +53,35 @@ func TestNamesWithDigitsHaveNoVersion(t *testing.T) {
 	} {
 		if names := PackageNames(text); names != nil {
 			t.Errorf("PackageNames(%q) = %q, want none", text, names)
+		}
+	}
+}
+
+func TestSearchFindsAnIDInsideAText(t *testing.T) {
+	for id, texts := range map[string][]string{
+		"CVE-2024-3094": {
+			"CVE-2024-3094:", "<CVE-2024-3094>", "CVE-2024-1/CVE-2024-3094", "CVE-2024-1;CVE-2024-3094",
+			"https://advisories.example/detail/CVE-2024-3094#top", "CVE\u20112024\u20113094",
+		},
+		"GHSA-2222-3333-4445": {"https://advisories.example/GHSA-2222-3333-4445"},
+		"RHSA-2024:1234":      {"RHSA-2024:1234", "RHSA-2024:1234 openssl"},
+		"DSA-5649-1":          {"DSA-5649-1 xz-utils 5.6.0"},
+	} {
+		for _, text := range texts {
+			query, err := Query{Text: text}.normalized()
+			if err != nil || !query.matchesFinding(Finding{ID: id}) || query.matchesFinding(Finding{ID: "CVE-2024-309"}) {
+				t.Errorf("a search for %q looks for the IDs %q (error %v), want %s", text, query.ids, err, id)
+			}
+		}
+	}
+}
+
+// Strangers can search, and the aliases of each ID are read from reports.
+func TestSearchLooksUpFewIDs(t *testing.T) {
+	for repetitions, want := range map[int]int{10: 1, 1000: 0} {
+		ids := PossibleIDs(strings.Repeat("CVE-2024-3094 ", repetitions))
+		if len(ids) != want {
+			t.Errorf("%d repetitions of an ID are looked up as %.200q, want %d IDs", repetitions, ids, want)
 		}
 	}
 }
