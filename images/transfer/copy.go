@@ -256,7 +256,7 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 
 	// An incremental bundle is empty if nothing has changed since its predecessor.
 	if result.Repositories == 0 && result.Failed == 0 && !isBundle {
-		return result, errNoMatch
+		return result, absentError{errors.New("the source has no images that match")}
 	}
 	return result, nil
 }
@@ -348,7 +348,7 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 			return
 		}
 		if isMissing(err) {
-			err = errNoRepository
+			err = absentError{missingError("this repository")}
 		}
 
 		if err != nil {

@@ -27,15 +27,16 @@ func wrongBytes(d digest.Digest) error {
 	return fmt.Errorf("%w for the layer %s", ErrWrongBytes, d)
 }
 
-var (
-	errNoMatch            = errors.New("the source has no images that match")
-	errNoRepository error = missingError("this repository")
-)
+// absentError wraps the error for a repository or an image that was selected, but doesn't exist.
+type absentError struct{ error }
+
+func (e absentError) Unwrap() error { return e.error }
 
 // SourceLacks reports whether a copy or an export has failed because the source doesn't have what was selected. An
 // image that lacks one of its parts doesn't count, because it exists.
 func SourceLacks(err error) bool {
-	return errors.Is(err, errNoMatch) || errors.Is(err, errNoRepository)
+	_, isAbsent := errors.AsType[absentError](err)
+	return isAbsent
 }
 
 // missingError names something that the source lacks. It matches fs.ErrNotExist.

@@ -427,10 +427,14 @@ func (r *repository) copyImage(ctx context.Context, image Image) (tagChange, err
 
 	if _, isForecast := r.to.(forecaster); image.Tag == "" && !isForecast {
 		err := w.copyManifest(ctx, image.Digest, 0)
-		if image.discovered && errors.Is(err, missingManifest(image.Digest.String())) {
+		switch {
+		case !errors.Is(err, missingManifest(image.Digest.String())):
+			return tagChange{}, err
+		case image.discovered:
 			return tagChange{}, nil // The source has deleted the manifest, but still has a trace of it.
+		default:
+			return tagChange{}, absentError{err}
 		}
-		return tagChange{}, err
 	}
 
 	change, err := r.to.copyTagged(ctx, w, image)
