@@ -85,7 +85,8 @@ func PossibleIDs(text string) []string {
 // cleanSearchText returns a text in lower case, without the punctuation that comes along when people copy a name out of
 // a sentence. Names can begin with a dot, as ".NET" does.
 func cleanSearchText(text string) string {
-	isPunctuation := func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(",;:!?*()[]\"'`“”‘’", c) }
+	const punctuation = ",;:!?*()[]\"'`“”‘’"
+	isPunctuation := func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(punctuation, c) }
 
 	text = strings.ReplaceAll(strings.ToLower(text), "\u2011", "-") // Web pages keep IDs together with this hyphen.
 	text = strings.TrimLeftFunc(text, isPunctuation)

@@ -21,8 +21,10 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 			"pkg:maven/org.apache.logging.log4j/log4j-core@2.14.1", "org.apache.logging.log4j:log4j-core",
 			"org.apache.logging.log4j/log4j-core@2.14.1", "BOOT-INF/lib/log4j-core-2.14.1.jar",
 		},
-		"@babel/core":       {"@babel/core", "@babel/core@7.1.0", "@babel/core ^7", "pkg:npm/%40babel/core@7.1.0"},
-		"golang.org/x/net":  {"golang.org/x/net@v0.1.0", "pkg:golang/golang.org/x/net@v0.1.0", "golang.org/x/net/http2@v0.1.0"},
+		"@babel/core": {"@babel/core", "@babel/core@7.1.0", "@babel/core ^7", "pkg:npm/%40babel/core@7.1.0"},
+		"golang.org/x/net": {
+			"golang.org/x/net@v0.1.0", "pkg:golang/golang.org/x/net@v0.1.0", "golang.org/x/net/http2@v0.1.0",
+		},
 		"Newtonsoft.Json":   {"Newtonsoft.Json.12.0.1"},
 		"typing-extensions": {"typing_extensions==4.0.0", "typing.extensions"},
 		"v8":                {"v8@11.2", "V8 11.2", "Google V8 11.2"},
