@@ -119,8 +119,9 @@ func TestNodeThatHasLeftFinishesItsResponses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		x := c.Follower()
+		socket := filepath.Join(x.Dir, datadir.SocketFile)
 
-		conn, err := c.DialContext(t.Context(), "unix", filepath.Join(x.Dir, datadir.SocketFile))
+		conn, err := c.DialContext(t.Context(), "unix", socket)
 		c.Must(err)
 		defer func() { _ = conn.Close() }()
 
@@ -129,7 +130,18 @@ func TestNodeThatHasLeftFinishesItsResponses(t *testing.T) {
 		c.Must(err)
 
 		c.Must(client.LeaveCluster.Run(t.Context(), x.Control(), client.LeaveRequest{}))
-		time.Sleep(5 * time.Second)
+
+		// Requests get five seconds from the moment at which the node stops accepting connections.
+		c.Eventually("the node refuses new connections", func() bool {
+			probe, err := c.DialContext(t.Context(), "unix", socket)
+			if err != nil {
+				return true
+			}
+
+			_ = probe.Close()
+			return false
+		})
+		time.Sleep(4 * time.Second)
 
 		_, _ = io.WriteString(conn, "{")
 		if response, err := io.ReadAll(conn); len(response) == 0 {
