@@ -18,8 +18,16 @@ var (
 	versionStart = regexp.MustCompile(`^[a-z]{0,2}\d`)
 	// fileVersion matches the end of a file name such as log4j-core-2.14.1.jar.
 	fileVersion = regexp.MustCompile(`[-_/.]v?\d+\.\d.*`)
+	// packageURLInText finds package URLs in a sentence or a list.
+	packageURLInText = regexp.MustCompile(`\bpkg:[a-z]+/[^\s\pZ,;]+`)
+	// goRelease finds a release of Go, such as go1.21.8. Scanners report it as the version of the package stdlib.
+	goRelease = regexp.MustCompile(`\bgo(lang)? ?1\.\d`)
+
 	// idInText finds the common IDs of vulnerabilities even inside a word, such as an advisory's URL.
 	idInText = regexp.MustCompile(`cve-\d{4}-\d+|ghsa(-[a-z0-9]{4}){3}|[a-z]+-\d{4}:\d+`)
+	// otherIDInText finds the IDs of other databases, such as go-2024-2687 and suse-su-2024:1234-1. It isn't a part of
+	// idInText, because it would swallow the words around a common ID.
+	otherIDInText = regexp.MustCompile(`[a-z][a-z0-9-]*-\d{4}([-:]\d+)+`)
 )
 
 // rangeWords holds the words with which advisories describe a range of versions.
@@ -33,18 +41,34 @@ func PackageNames(text string) []string {
 	if vulnerabilityID.MatchString(text) {
 		return nil
 	}
-	if purl, _ := splitPackageURL(text); purl != "" {
-		return strings.Fields(nameInPackageURL(purl))
+
+	var names []string
+	for _, match := range packageURLInText.FindAllString(text, -1) {
+		purl, _ := splitPackageURL(cleanSearchText(match))
+		names = append(names, strings.Fields(nameInPackageURL(purl))...)
+	}
+	if goRelease.MatchString(text) {
+		names = append(names, "stdlib")
 	}
 
+	words, isCombined := namesInWords(packageURLInText.ReplaceAllString(text, " "))
+	if len(names) == 0 && !isCombined {
+		return nil
+	}
+	return append(names, words...)
+}
+
+// namesInWords returns the words of a text that could be names of packages, without their versions. It also reports
+// whether the text has a version or is a list, as opposed to a single name.
+func namesInWords(text string) (names []string, isCombined bool) {
 	isPhrase := strings.ContainsFunc(text, unicode.IsSpace)
 	isList := strings.ContainsAny(text, ",;")
 
 	// A leading @ belongs to the name of a scoped package, such as @babel/core.
 	hasVersion := strings.LastIndexByte(text, '@') > 0 || (isPhrase && strings.ContainsFunc(text, unicode.IsDigit))
 
-	var names []string
-	for i, word := range strings.FieldsFunc(text, separatesWords) {
+	words := strings.FieldsFunc(text, separatesWords)
+	for i, word := range words {
 		name := fileVersion.ReplaceAllString(word, "")
 		hasVersion = hasVersion || name != word || (i > 0 && versionStart.MatchString(word))
 
@@ -55,10 +79,11 @@ func PackageNames(text string) []string {
 		}
 	}
 
-	if !hasVersion && !isList {
-		return nil
+	// A few names look like versions, such as 7z.
+	if len(names) == 0 && len(words) > 1 {
+		names = words[:1]
 	}
-	return names
+	return names, hasVersion || isList
 }
 
 // PossibleIDs returns the words of a search text that could be IDs of vulnerabilities, in lower case. The caller puts
@@ -76,7 +101,9 @@ func PossibleIDs(text string) []string {
 	}
 
 	words = slices.DeleteFunc(words, func(word string) bool { return strings.Count(word, "-") < 2 })
-	words = append(words, idInText.FindAllString(text, -1)...)
+
+	text = strings.ReplaceAll(text, "–", "-") // Word processors turn hyphens into dashes.
+	words = slices.Concat(words, idInText.FindAllString(text, -1), otherIDInText.FindAllString(text, -1))
 
 	slices.Sort(words)
 	return slices.Compact(words)
@@ -108,13 +135,18 @@ func nameInPackageURL(purl string) string {
 }
 
 // foldName returns the form in which the names of packages are compared. Python takes "-", "_" and "." for the same
-// character (PEP 503), and scanners differ in which of them they report.
+// character (PEP 503), and scanners differ in which of them they report. Maven has ":" after a group, where reports
+// have "/".
 func foldName(name string) string {
 	return strings.Map(func(c rune) rune {
-		if c == '_' || c == '.' {
+		switch c {
+		case '_', '.':
 			return '-'
+		case ':':
+			return '/'
+		default:
+			return unicode.ToLower(c)
 		}
-		return unicode.ToLower(c)
 	}, name)
 }
 
@@ -122,10 +154,8 @@ func foldName(name string) string {
 // Go package that is only a part of the module that reports list.
 func hasInPath(path, name string) bool {
 	isScoped := strings.HasPrefix(path, "@") // @types/node has nothing to do with node.
-	return name != "" && !isScoped && strings.Contains(path, name) && strings.Contains(asPath(path), asPath(name))
+	return name != "" && !isScoped && strings.Contains(path, name) && strings.Contains("/"+path+"/", "/"+name+"/")
 }
-
-func asPath(text string) string { return "/" + strings.ReplaceAll(text, ":", "/") + "/" }
 
 // isNameWithNumber reports whether a text consists of a package's name and something that begins with a number, as
 // "systemd-252-14.el9" does. Unlike a dotted version, that could also be a name, such as gcc-12.

@@ -15,12 +15,16 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 			"pkg:deb/debian/xz-utils", "xz-utils:amd64 1:5.6.0", "CVE-2024-3094 xz-utils 5.6.0", "“xz-utils” 5.6.0",
 			"**xz-utils** 5.6.0", "xz-utils–5.6.0", "pkg:deb/debian/xz-utils@5.6.0 is affected",
 			"xz-utils,", "“xz-utils”.", "(xz-utils)", "`xz-utils`:", "CVE-2024-3094:xz-utils@5.6.0", "openssl,xz-utils",
+			"pkg:deb/debian/xz-utils@5.6.0, pkg:deb/debian/liblzma5@5.6.0", "pkg:deb/debian/liblzma5@5.6.0\nxz-utils 5.6.0",
+			`["pkg:deb/debian/xz-utils","pkg:deb/debian/liblzma5"]`, "pkg:deb/debian/xz-utils@5.6.0 (see example.com/1)",
 		},
 		"log4j-core": {
 			"org.apache.logging.log4j:log4j-core:2.14.1", "log4j-core-2.14.1.jar", "Apache Log4j 2.14.1",
 			"pkg:maven/org.apache.logging.log4j/log4j-core@2.14.1", "org.apache.logging.log4j:log4j-core",
 			"org.apache.logging.log4j/log4j-core@2.14.1", "BOOT-INF/lib/log4j-core-2.14.1.jar",
 		},
+		"org.apache.logging.log4j/log4j-core": {"org.apache.logging.log4j:log4j-core", "log4j-core 2.14.1"},
+
 		"@babel/core": {"@babel/core", "@babel/core@7.1.0", "@babel/core ^7", "pkg:npm/%40babel/core@7.1.0"},
 		"golang.org/x/net": {
 			"golang.org/x/net@v0.1.0", "pkg:golang/golang.org/x/net@v0.1.0", "golang.org/x/net/http2@v0.1.0",
@@ -28,12 +32,13 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 		"Newtonsoft.Json":   {"Newtonsoft.Json.12.0.1"},
 		"typing-extensions": {"typing_extensions==4.0.0", "typing.extensions"},
 		"v8":                {"v8@11.2", "V8 11.2", "Google V8 11.2"},
-		"stdlib":            {"stdlib go1.21.0"},
+		"stdlib":            {"stdlib go1.21.0", "net/http before go1.21.9", "Go 1.21.8", "go1.21.8"},
 		"systemd":           {"systemd 252", "systemd-252", "systemd-252-14.el9.x86_64"},
 		"389-ds-base":       {"389-ds-base", "Red Hat 389-ds-base 2.3.1"},
 		"tzdata":            {"tzdata 2024a", "tzdata=2024a", "tzdata-2024a"},
 		"llama.cpp":         {"llama.cpp < b3561", "llama.cpp<b3561", "llama.cpp-b3561"},
-		"7zip":              {"7zip 22.01", "7zip 9e"},
+		"7zip":              {"7zip 22.01", "7zip 9e", "7z 24.08", "7z before 24.08"},
+		"0x":                {"0x@4.1.4", "0x 4.1.4", "pkg:npm/0x@4.1.4"},
 		"python3.11":        {"python3.11", "python3.11 3.11.2"},
 	} {
 		for _, text := range texts {
@@ -63,11 +68,15 @@ func TestSearchFindsAnIDInsideAText(t *testing.T) {
 	for id, texts := range map[string][]string{
 		"CVE-2024-3094": {
 			"CVE-2024-3094:", "<CVE-2024-3094>", "CVE-2024-1/CVE-2024-3094", "CVE-2024-1;CVE-2024-3094",
-			"https://advisories.example/detail/CVE-2024-3094#top", "CVE\u20112024\u20113094",
+			"https://advisories.example/detail/CVE-2024-3094#top", "CVE\u20112024\u20113094", "CVE–2024–3094",
+			"https://blog.example/about-cve-2024-3094-2",
 		},
 		"GHSA-2222-3333-4445": {"https://advisories.example/GHSA-2222-3333-4445"},
 		"RHSA-2024:1234":      {"RHSA-2024:1234", "RHSA-2024:1234 openssl"},
-		"DSA-5649-1":          {"DSA-5649-1 xz-utils 5.6.0"},
+		"DSA-5649-1":          {"DSA-5649-1 xz-utils 5.6.0", "https://advisories.example/tracker/DSA-5649-1"},
+		"GO-2024-2687":        {"https://advisories.example/vuln/GO-2024-2687"},
+		"RUSTSEC-2024-0003":   {"https://advisories.example/RUSTSEC-2024-0003.html"},
+		"SUSE-SU-2024:1234-1": {"SUSE-SU-2024:1234-1: important"},
 	} {
 		for _, text := range texts {
 			query, err := Query{Text: text}.normalized()
