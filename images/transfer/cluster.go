@@ -112,14 +112,14 @@ func (c clusterSource) Referrers(ctx context.Context, repo string, d digest.Dige
 }
 
 // classifyPull is like classify, for errors from reading content. A server error isn't fatal here, because it may only
-// mean that this one blob or manifest is lost.
+// mean that this one blob or manifest is lost. Neither is a lost quorum, because a node still serves what it has.
 func classifyPull(err error) error {
 	status := statusOf(err)
 
 	switch {
 	case status == http.StatusNotFound:
 		return fs.ErrNotExist
-	case status >= http.StatusInternalServerError && !errors.Is(err, model.ErrNoQuorum):
+	case status >= http.StatusInternalServerError || errors.Is(err, model.ErrNoQuorum):
 		return err
 	}
 	return classify(err)

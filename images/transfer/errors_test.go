@@ -14,10 +14,13 @@ func (r quorumRefusal) Error() string   { return model.ErrNoQuorum.Error() }
 func (r quorumRefusal) Unwrap() error   { return model.ErrNoQuorum }
 func (r quorumRefusal) StatusCode() int { return int(r) }
 
-func TestLostQuorumEndsATransfer(t *testing.T) {
+func TestLostQuorumEndsAnImportButNoExport(t *testing.T) {
 	for _, err := range []quorumRefusal{http.StatusRequestTimeout, http.StatusServiceUnavailable} {
-		if !isFatal(classify(err)) || !isFatal(classifyPull(err)) {
-			t.Errorf("a lost quorum with status %d fails only one image, want it to end the transfer", err.StatusCode())
+		if !isFatal(classify(err)) {
+			t.Errorf("a lost quorum with status %d fails only one push, want it to end the import", err.StatusCode())
+		}
+		if isFatal(classifyPull(err)) {
+			t.Errorf("a lost quorum with status %d ends the export, want it to fail only one image", err.StatusCode())
 		}
 	}
 }

@@ -2,6 +2,7 @@
 package export
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"pier/cmd/pier/cli"
 	"pier/images/transfer"
+	"pier/internal/model"
 	"pier/internal/pattern"
 )
 
@@ -27,7 +29,7 @@ func New() *cobra.Command {
 			"`pier import` can read. Untagged images are included only if you name them as REPOSITORY@DIGEST.\n\n" +
 			"With --since, the bundle is incremental: it contains only what has changed since an earlier bundle.\n" +
 			"Import such bundles in the order in which you exported them.\n\n" +
-			"If an image can't be read, it is left out and the exit code is 1.",
+			"If an image can't be read, it is left out and the exit code is 1, or 4 if a lost quorum is the cause.",
 		Example: "  pier export monday.tar 'factory/**'\n  pier export tuesday.tar 'factory/**' --since monday.tar",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -76,7 +78,17 @@ func exportBundle(s *cli.Session, file string, export transfer.ExportOptions) er
 			fmt.Fprintln(w, "wrote", cli.AbsolutePath(file))
 		}
 	})
-	return cli.ExitUnless(bundle.Failed == 0, cli.ExitFailure, err)
+	return cli.ExitUnless(bundle.Failed == 0, exitCodeOf(bundle.Failures), err)
+}
+
+// exitCodeOf returns the exit code for a bundle that lacks some of the selected images.
+func exitCodeOf(failures []transfer.Failure) int {
+	for _, failure := range failures {
+		if errors.Is(failure.Err, model.ErrNoQuorum) {
+			return cli.ExitNoQuorum
+		}
+	}
+	return cli.ExitFailure
 }
 
 func checkExportArgs(file string, patterns []string) error {
