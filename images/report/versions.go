@@ -19,7 +19,7 @@ var (
 	// fileVersion matches the end of a file name such as log4j-core-2.14.1.jar.
 	fileVersion = regexp.MustCompile(`[-_/.]v?\d+\.\d.*`)
 	// packageURLInText finds package URLs in a sentence or a list.
-	packageURLInText = regexp.MustCompile(`\bpkg:[a-z]+/[^\s\pZ,;]+`)
+	packageURLInText = regexp.MustCompile(`\bpkg:[a-z]+/@?[\w./%+:-]+([@?#][^\s\pZ,;]*)?`)
 	// goRelease finds a release of Go, such as go1.21.8. Scanners report it as the version of the package stdlib.
 	goRelease = regexp.MustCompile(`\bgo(lang)? ?1\.\d`)
 

@@ -26,6 +26,7 @@ func TestSearchWithAVersionFindsThePackage(t *testing.T) {
 		"org.apache.logging.log4j/log4j-core": {"org.apache.logging.log4j:log4j-core", "log4j-core 2.14.1"},
 
 		"@babel/core": {"@babel/core", "@babel/core@7.1.0", "@babel/core ^7", "pkg:npm/%40babel/core@7.1.0"},
+		"lodash":      {"pkg:npm/lodash<4.17.21", "pkg:npm/lodash~=4.17", "pkg:npm/lodash@>=4.0.0 <4.17.21"},
 		"golang.org/x/net": {
 			"golang.org/x/net@v0.1.0", "pkg:golang/golang.org/x/net@v0.1.0", "golang.org/x/net/http2@v0.1.0",
 		},
