@@ -21,14 +21,15 @@ import (
 func (h *base) resolve(
 	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session,
 ) (images.Resolved, error) {
+	caller := s.Who()
+	caller.Inspecting = r.Header.Get(model.HeaderInspect) != ""
+
 	mirrored := h.mirrorFor(rt, s)
 	if mirrored == nil {
-		caller := s.Who()
-		caller.Inspecting = r.Header.Get(model.HeaderInspect) != ""
 		return h.images.Manifests.Resolve(r.Context(), caller, rt.reference())
 	}
 
-	found, err := mirrored.Resolve(r.Context(), s.Who(), rt.reference(), r.Method == http.MethodGet)
+	found, err := mirrored.Resolve(r.Context(), caller, rt.reference(), r.Method == http.MethodGet)
 	if err != nil {
 		return images.Resolved{}, err
 	}
