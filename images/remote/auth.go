@@ -19,6 +19,7 @@ import (
 
 	"pier/internal/cache"
 	"pier/internal/egress"
+	"pier/internal/model"
 )
 
 // This file replaces the token cache of oras-go v2.7.0, which is unbounded, ignores expiry, and follows the challenge
@@ -76,6 +77,16 @@ func (c *Client) authorize(req *http.Request) (*http.Response, error) {
 		discard(resp)
 	}
 
+	if req.GetBody != nil {
+		body, err := req.GetBody()
+		if err != nil {
+			return nil, err
+		}
+
+		req = req.Clone(req.Context())
+		req.Body = body
+	}
+
 	second := &attempt{client: c, fresh: true, refused: errors.Is(err, errStaleToken) || isDenial(status)}
 	return second.send(req)
 }
@@ -107,15 +118,20 @@ func (a *attempt) send(req *http.Request) (*http.Response, error) {
 		Header:               http.Header{"User-Agent": {"pier/" + a.client.cfg.Version}},
 		BlockedRealmPrefixes: []netip.Prefix{}, // The transport already checks the address of every request.
 	}
+	if traceOf(req.Context()).inspects {
+		client.Header.Set(model.HeaderInspect, "true")
+	}
 	return client.Do(req)
 }
 
 // needsRetry reports whether a new token could change the status. Not all registries answer an old token with 401.
 func (a *attempt) needsRetry(method string, status int) bool {
 	switch {
+	case method == http.MethodPut:
+		return false // The first attempt may have used up an upload, and the second would hide the reason for that.
 	case isDenial(status):
 		return a.reused.value != "" || a.usedHelper
-	case a.reused.value == "" || method == http.MethodHead || status == http.StatusTooManyRequests:
+	case a.reused.value == "" || method != http.MethodGet || status == http.StatusTooManyRequests:
 		return false
 	case status == http.StatusNotFound:
 		return time.Since(a.reused.issued) > freshTokenAge

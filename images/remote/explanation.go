@@ -13,7 +13,7 @@ import (
 	"pier/internal/egress"
 )
 
-// explanation is a server's reason for a 4xx response. The zero value means that it has given none.
+// explanation is a server's reason for an error status. The zero value means that it has given none.
 type explanation struct {
 	text string
 	// deniesContent is set if the text is about the requested content, so that anyone who may pull it may see the text.
@@ -24,7 +24,13 @@ type explanation struct {
 // ignores storage servers, whose messages can contain signatures.
 func (a *attempt) readExplanation(req *http.Request, resp *http.Response) explanation {
 	isStorage := !a.fetchingToken && req.URL.Host != a.client.base.Host
-	if resp.StatusCode/100 != 4 || resp.StatusCode == http.StatusNotFound || isStorage {
+	isRefusal := resp.StatusCode/100 == 4 && resp.StatusCode != http.StatusNotFound
+
+	// A push can also fail because its repository has to be created first, or because a disk is full.
+	isPush := !a.fetchingToken && (req.Method == http.MethodPost || req.Method == http.MethodPut)
+	isFailedPush := isPush && resp.StatusCode >= http.StatusBadRequest
+
+	if isStorage || (!isRefusal && !isFailedPush) {
 		return explanation{}
 	}
 

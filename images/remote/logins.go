@@ -39,8 +39,11 @@ func loginProbeOf(ctx context.Context) *loginProbe {
 func (a *attempt) sendUnlessRefused(req *http.Request) (*http.Response, error) {
 	c := a.client
 
+	// An upload follows a request that the registry has accepted, and takes too long for other logins to wait for it.
+	isUpload := req.Method == http.MethodPut && c.loginWorks.Load()
+
 	secret := a.secretIn(req)
-	if secret == "" {
+	if secret == "" || isUpload {
 		return c.roundTrip(req)
 	}
 

@@ -138,8 +138,13 @@ func (c *Client) hasReferrersAPI(repo string) bool {
 	return ok && time.Since(listed) < referrersAPIMemory
 }
 
+// fallbackTag returns the tag under which a registry without the referrers API lists the referrers of a manifest.
+func fallbackTag(subject digest.Digest) string {
+	return fmt.Sprintf("%s-%.64s", subject.Algorithm(), subject.Encoded())
+}
+
 func (s *referrerSearch) readTag(ctx context.Context) error {
-	tag := fmt.Sprintf("%s-%.64s", s.subject.Algorithm(), s.subject.Encoded())
+	tag := fallbackTag(s.subject)
 	m, err := s.client.downloadManifest(ctx, s.repo, tag)
 	if err != nil {
 		return err

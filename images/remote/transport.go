@@ -26,6 +26,8 @@ type trace struct {
 	listStatus int
 	// isPaged is set once a page of a list has pointed to another page.
 	isPaged bool
+	// inspects is set if the requests don't use the images, so that a Pier registry shouldn't count them as pulls.
+	inspects bool
 	exchange
 }
 
@@ -79,7 +81,12 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
 	})
 
-	resp, err := c.transport.RoundTrip(req.WithContext(ctx))
+	outgoing := req.WithContext(ctx)
+	if req.ContentLength > 0 {
+		outgoing.Body = progressBody{ReadCloser: req.Body, timer: timer, timeout: timeout}
+	}
+
+	resp, err := c.transport.RoundTrip(outgoing)
 	timer.Stop()
 	if err != nil {
 		trace.unreachable = !connected.Load() && req.URL.Host == c.base.Host
@@ -101,6 +108,18 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 func mediaTypeOf(resp *http.Response) string {
 	mediaType, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	return mediaType
+}
+
+// progressBody is a request body that postpones the timeout whenever a part of it has been sent.
+type progressBody struct {
+	io.ReadCloser
+	timer   *time.Timer
+	timeout time.Duration
+}
+
+func (b progressBody) Read(p []byte) (int, error) {
+	b.timer.Reset(b.timeout)
+	return b.ReadCloser.Read(p)
 }
 
 // timedBody is a response body that fails if a single read takes longer than the timeout.

@@ -2,6 +2,7 @@ package model
 
 import (
 	"errors"
+	"net/http"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -35,6 +36,38 @@ type ManifestPush struct {
 	Replaces digest.Digest
 	// Copy is true if someone else has written the manifest; see HeaderCopy.
 	Copy bool
+}
+
+// Header returns the headers of the PUT request that stores the manifest, apart from the precondition for Replaces.
+func (m ManifestPush) Header() http.Header {
+	header := http.Header{"Content-Type": {m.MediaType}}
+
+	if m.Sparse {
+		header.Set(HeaderSparse, "true")
+	}
+	if m.Copy {
+		header.Set(HeaderCopy, "true")
+	}
+	if m.Keep {
+		header.Set(HeaderKeep, "true")
+	}
+	if m.Origin.Cause != "" {
+		header.Set(HeaderCause, m.Origin.Cause)
+		header.Set(HeaderFormerTag, m.Origin.FormerTag)
+	}
+	if m.Tag != "" && !m.Pushed.IsZero() {
+		header.Set(HeaderPushed, m.Pushed.UTC().Format(time.RFC3339Nano))
+	}
+
+	return header
+}
+
+// LeadingTags lists the tags whose copy includes a manifest.
+type LeadingTags struct {
+	// Image is the manifest itself, or the image that it is attached to. It is empty if both lists are.
+	Image digest.Digest
+	// Own lists tags of the image, and OfIndexes lists tags of the indexes that list the image.
+	Own, OfIndexes []string
 }
 
 // Origin says how an image became untagged, which decides how long a registry keeps it.

@@ -1,0 +1,72 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"pier/internal/wait"
+)
+
+const (
+	// firstPause is the length of a pause that the registry hasn't given a length for. It doubles with each attempt.
+	firstPause = time.Second
+	// maxPausedAttempts is how often a Pusher sends a request to which the registry responds with 429 or 503.
+	maxPausedAttempts = 5
+	// longestWait is the longest pause that a request waits for. During a longer one, requests fail at once.
+	longestWait = 2 * time.Minute
+)
+
+func asksForPause(status int) bool {
+	return status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable
+}
+
+// pause holds back all requests of a Pusher. Unlike the backoffs of Health, it makes requests wait instead of fail,
+// because no pull is waiting for them. The zero value is ready to use, and is safe for concurrent use.
+type pause struct {
+	mu    sync.Mutex
+	until time.Time
+	cause Error
+}
+
+// start begins or extends a pause. requested is the registry's Retry-After header, or 0, and attempt counts from 1.
+func (p *pause) start(cause Error, requested time.Duration, attempt int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	until := time.Now().Add(cmp.Or(requested, firstPause<<(attempt-1)))
+	if until.After(p.until) {
+		p.until = until
+		p.cause = cause
+	}
+}
+
+// wait returns nil once no pause is in effect. If that would take longer than longestWait, it returns an *Error for the
+// whole registry instead.
+func (p *pause) wait(ctx context.Context) error {
+	for {
+		p.mu.Lock()
+		until := p.until
+		cause := p.cause
+		p.mu.Unlock()
+
+		remaining := time.Until(until)
+		if remaining <= 0 {
+			return nil
+		}
+
+		if remaining > longestWait {
+			cause.WholeRegistry = true
+			cause.RetryAfter = remaining
+			cause.Reason += fmt.Sprintf(", and asks for a pause until %s UTC", until.UTC().Format(time.TimeOnly))
+			return &cause
+		}
+
+		if err := wait.Sleep(ctx, remaining); err != nil {
+			return err
+		}
+	}
+}
