@@ -268,7 +268,7 @@ func RevealsOldDigest(state *fsm.State, e fsm.Event) bool {
 		return true // The name of the tag contains the digest of an image.
 	case e.Digest == "":
 		return false
-	case e.Subject != "" && !state.IsTagged(e.Repo, e.Subject):
+	case e.Subject != "" && !state.IsTagged(e.Repo, imageOf(state, e.Repo, e.Subject)):
 		return true
 	case e.Tag == "" && e.Type != fsm.EventVulnerable:
 		// The event is about a referrer, which has no tag and is visible for as long as it exists.

@@ -45,3 +45,15 @@ func (rs Repositories) listCompanions(
 	}
 	return all, nil
 }
+
+func (rs Repositories) listLeadingTags(
+	ctx context.Context, s *httpguard.Session, in client.LeadingTagsRequest,
+) (client.LeadingTags, error) {
+	d, err := oci.ParseDigest(in.Digest)
+	if err != nil {
+		return client.LeadingTags{}, invalid(err)
+	}
+
+	tags, err := rs.images.Catalog.LeadingTags(ctx, s, oci.Repo(in.Repository), d)
+	return client.LeadingTags{Image: tags.Image.String(), Own: tags.Own, OfIndexes: tags.OfIndexes}, err
+}

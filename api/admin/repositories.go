@@ -41,6 +41,7 @@ func (rs Repositories) routes() []route {
 		callRoute(client.SetTags, latest(rs.setTags)),
 		callRoute(client.PreviewChange, latest(rs.PreviewWithEarlier)),
 		callRoute(client.ListCompanions, latest(rs.listCompanions)),
+		callRoute(client.ListLeadingTags, latest(rs.listLeadingTags)),
 		callRoute(client.DeleteImages, rs.deleteImages),
 		callRoute(client.RestoreTags, rs.restoreTags),
 		callRoute(client.GetReadme, latest(do(rs.getReadme))),

@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -27,6 +28,8 @@ const (
 	// maxIdleConns is the number of idle connections kept for reuse. It is enough for the 24 concurrent requests that
 	// an import makes.
 	maxIdleConns = 32
+	// strictTimeout is how long a node may stay silent towards the result of Client.Strict.
+	strictTimeout = 2 * time.Minute
 )
 
 // Options configures a Client. Set either Socket or Server.
@@ -65,6 +68,8 @@ type Client struct {
 	warn        func(text string)
 	noteStale   func(reason string)
 	readTimeout time.Duration
+	// refusesStale is set in the result of Strict.
+	refusesStale bool
 }
 
 // New returns a client for the node that the options describe. It doesn't connect until the first request.
@@ -132,6 +137,38 @@ func newSocketClient(opts Options) *Client {
 	}
 }
 
+// Strict returns a client for unattended work that must not act on an outdated state. If the node answers from a state
+// that no quorum has confirmed, a request fails with an *Error with status 503. Requests also fail if the node stays
+// silent for strictTimeout.
+func (c *Client) Strict() *Client {
+	transport := c.http.Transport.(*http.Transport).Clone()
+	transport.ResponseHeaderTimeout = strictTimeout
+	transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: strictTimeout}
+
+	strict := *c
+	strict.http = &http.Client{Transport: transport, CheckRedirect: c.http.CheckRedirect}
+	strict.refusesStale = true
+	return &strict
+}
+
+// checkCurrent returns an *Error if the headers of a response say that the node's state may be outdated.
+func checkCurrent(header http.Header) error {
+	isStaleWarning := func(text string) bool { return strings.HasPrefix(text, model.StaleWarning) }
+	warnings := Warnings(header)
+	stale := &Error{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE"}
+
+	switch {
+	case header.Get(model.HeaderStale) == model.StaleNoQuorum, slices.ContainsFunc(warnings, IsQuorumWarning):
+		stale.Message = model.ErrNoQuorum.Error() + ", so its tags may be outdated"
+		stale.NoQuorum = true
+	case header.Get(model.HeaderStale) != "", slices.ContainsFunc(warnings, isStaleWarning):
+		stale.Message = "this node is still catching up with the others, so its tags may be outdated"
+	default:
+		return nil
+	}
+	return stale
+}
+
 // refuseRedirect keeps the HTTP client from following redirects, which could send a password or a token to another
 // server, or downgrade from HTTPS to HTTP.
 func refuseRedirect(r *http.Request, _ []*http.Request) error {
@@ -194,6 +231,11 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, Unreachable(c.connectionError(err))
+	}
+
+	if err := checkCurrent(resp.Header); err != nil && c.refusesStale {
+		_ = resp.Body.Close()
+		return nil, err
 	}
 
 	for _, text := range Warnings(resp.Header) {

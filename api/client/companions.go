@@ -80,3 +80,37 @@ func (c *Client) Companions(ctx context.Context, repo string, images []digest.Di
 	}
 	return all, nil
 }
+
+// LeadingTagsRequest names an image, a platform or an attachment.
+type LeadingTagsRequest struct {
+	// Repository is the name of the manifest's repository.
+	Repository string `json:"repository"`
+	// Digest is the full digest of the manifest.
+	Digest string `json:"digest"`
+}
+
+func (r LeadingTagsRequest) repo() string { return r.Repository }
+
+// LeadingTags lists the tags whose export includes a manifest.
+type LeadingTags struct {
+	// Image is the digest of the manifest, or of the image that it is attached to. It is omitted if there are no tags.
+	Image string `json:"image,omitempty"`
+	// Own lists up to 1,000 tags of the image.
+	Own []string `json:"own,omitempty"`
+	// OfIndexes lists up to 1,000 tags of the indexes that list the image, beginning with the newest index.
+	OfIndexes []string `json:"of_indexes,omitempty"`
+}
+
+// ListLeadingTags tells an export whether its patterns select a manifest that has got a new attachment.
+var ListLeadingTags = Call[LeadingTagsRequest, LeadingTags]{
+	Path: "/images/leading-tags", Stability: Internal, Right: MayPull, Repo: LeadingTagsRequest.repo, Read: true,
+}
+
+// LeadingTags calls ListLeadingTags. It returns errors.ErrUnsupported if the node is too old for that call.
+func (c *Client) LeadingTags(ctx context.Context, repo string, d digest.Digest) (model.LeadingTags, error) {
+	tags, err := ListLeadingTags.Do(ctx, c, LeadingTagsRequest{Repository: repo, Digest: d.String()})
+	if statusOf(err) == http.StatusNotFound {
+		return model.LeadingTags{}, errors.ErrUnsupported
+	}
+	return model.LeadingTags{Image: digest.Digest(tags.Image), Own: tags.Own, OfIndexes: tags.OfIndexes}, err
+}

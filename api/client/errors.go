@@ -81,6 +81,6 @@ func namesQuorum(message string) bool {
 
 // IsQuorumWarning reports whether the text of a Warning header says that the node has responded without a quorum.
 func IsQuorumWarning(text string) bool {
-	reason, isStale := strings.CutPrefix(text, "answered from this node's own state, which may be old: ")
+	reason, isStale := strings.CutPrefix(text, model.StaleWarning)
 	return isStale && namesQuorum(reason)
 }

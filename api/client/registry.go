@@ -243,25 +243,11 @@ func newManifestRequest(repo string, push model.ManifestPush) registryRequest {
 	request := registryRequest{
 		method: http.MethodPut,
 		repo:   repo,
-		header: http.Header{"Content-Type": {push.MediaType}},
+		header: push.Header(),
 		size:   int64(len(push.Body)),
 		open: func() (io.ReadCloser, error) {
 			return io.NopCloser(bytes.NewReader(push.Body)), nil
 		},
-	}
-
-	if push.Sparse {
-		request.header.Set(model.HeaderSparse, "true")
-	}
-	if push.Copy {
-		request.header.Set(model.HeaderCopy, "true")
-	}
-	if push.Keep {
-		request.header.Set(model.HeaderKeep, "true")
-	}
-	if push.Origin.Cause != "" {
-		request.header.Set(model.HeaderCause, push.Origin.Cause)
-		request.header.Set(model.HeaderFormerTag, push.Origin.FormerTag)
 	}
 
 	if push.Tag == "" {
@@ -281,9 +267,6 @@ func newManifestRequest(repo string, push model.ManifestPush) registryRequest {
 		request.header.Set("If-Match", strconv.Quote(push.Replaces.String()))
 	}
 
-	if !push.Pushed.IsZero() {
-		request.header.Set(model.HeaderPushed, push.Pushed.UTC().Format(time.RFC3339Nano))
-	}
 	return request
 }
 
@@ -312,6 +295,19 @@ func (c *Client) PullTag(ctx context.Context, repo, tag string) (string, []byte,
 // ReadManifest is like PullManifest, but doesn't count as a use of the image for retention policies.
 func (c *Client) ReadManifest(ctx context.Context, repo string, d digest.Digest) (string, []byte, error) {
 	return readManifest(c.getManifest(ctx, repo, d, inspecting))
+}
+
+// ResolveTag returns the digest that a tag points at, without counting that as a pull. If the tag doesn't exist,
+// ResolveTag returns an *Error with status 404.
+func (c *Client) ResolveTag(ctx context.Context, repo, tag string) (digest.Digest, error) {
+	// Use GET, because the response to a HEAD request wouldn't say why a policy blocks the image.
+	request := registryRequest{method: http.MethodGet, repo: repo, path: "manifests/" + tag, header: inspecting}
+
+	resp, err := c.sendWithRetries(ctx, request)
+	if err := discard(resp, err); err != nil {
+		return "", err
+	}
+	return oci.ParseDigest(resp.Header.Get("Docker-Content-Digest"))
 }
 
 func readManifest(resp *http.Response, err error) (string, []byte, error) {

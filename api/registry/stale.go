@@ -7,6 +7,7 @@ import (
 	"pier/api/apierr"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/model"
 )
 
 // waitOrWarn waits until the local state is up to date. If the node can't reach a quorum, the request continues with
@@ -30,8 +31,7 @@ func waitOrWarn(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.S
 
 // warnStale adds a Warning header that tells the client why the response may be outdated.
 func warnStale(w http.ResponseWriter, reason error) {
-	w.Header().Set("Warning",
-		`299 - "answered from this node's own state, which may be old: `+apierr.OneLine(reason.Error())+`"`)
+	w.Header().Set("Warning", `299 - "`+model.StaleWarning+apierr.OneLine(reason.Error())+`"`)
 }
 
 // orStale returns err, unless it is a "not found" error from a state that may be outdated. The content might exist

@@ -48,6 +48,7 @@ var ownerCalls = map[string][]string{
 	"GET /host":                {`"host":"registry.example"`},
 	"GET /images/preview":      {`"repository":"$repo"`, `"repository":"$repo","digests":"$digest"`},
 	"GET /images/companions":   {`"repository":"$repo","digests":"$digest"`},
+	"GET /images/leading-tags": {`"repository":"$repo","digest":"$digest"`},
 	"GET /images/untagged":     {`"repository":"$repo"`},
 	"GET /digest":              {byDigest},
 	"GET /images/inspect":      {byDigest, byTag},

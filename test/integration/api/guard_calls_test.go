@@ -61,6 +61,7 @@ var calls = map[string]string{
 	"GET /scan/counts":         pullers,
 	"GET /images/inspect":      pullers,
 	"GET /images/companions":   pullers,
+	"GET /images/leading-tags": pullers,
 	"GET /images/preview":      pullers,
 	"GET /tags":                pullers,
 	"POST /tag/set":            pushers,
