@@ -110,6 +110,7 @@ nav:
       - Failed scans: runbooks/failed-scans.md
       - Vulnerable images: runbooks/vulnerable-images.md
       - Failed webhooks: runbooks/failed-webhooks.md
+      - Failed replication: runbooks/failed-replication.md
   - Concepts:
       - High availability and replication: concepts/replication.md
       - Garbage collection: concepts/garbage-collection.md

@@ -34,7 +34,7 @@ guides/proxies: nginx traefik haproxy caddy load balancer termination 413
 guides/pull-through-cache: docker hub dockerhub mirror proxy containerd configure
 guides/quotas: storage limit per team project namespace immutability prevent overwrite overwriting
 guides/release-gate: block prevent vulnerable critical cve severity gate allowlist ignore
-guides/replication: replication second site datacenter region geo standby disaster sync leave leaving away vendor
+guides/replication: replication second site datacenter region geo standby disaster sync leave leaving away vendor push export ecr customer
 guides/retention: policy delete old tag automatically cleanup clean prune expire keep last lifecycle
 guides/scanning: scan scanner trivy grype cve vulnerabilities sbom vex false positive
 guides/signatures: cosign sigstore signature signing verify verification unsigned enforce

@@ -153,3 +153,13 @@ scan:
   args: [] # further flags, such as [--timeout, 1h]
   resources:
     requests: {cpu: 100m, memory: 1Gi, ephemeral-storage: 10Gi}
+
+# Each entry runs `pier export URL --follow` in a pod of its own; see docs/guides/replication.md. The Secret is like that of a job,
+# and its robot needs the pull permission. Its key password has the password of the destination's user.
+exports: {}
+#  cloud:
+#    url: https://cloud.example.org
+#    patterns: ["prod/**:v*"]
+#    user: ci
+#    existingSecret: pier-export
+#    args: [--as, acme]

@@ -160,6 +160,18 @@ groups:
           remedy: Run `pier webhook ls` to see the error, and repair the receiver. The events are kept meanwhile.
           runbook: docs/runbooks/failed-webhooks.md#symptoms
 
+      # The range keeps the last value while the command is down, and bridges the 0 that it reports after a restart.
+      - alert: PierExportBehind
+        expr: >-
+          time() - max by (job, instance, destination) (max_over_time(pier_export_current_timestamp_seconds[7d])) > 900
+          or ignoring (alertname) pier:held_alerts{alertname="PierExportBehind"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The registry {{ $labels.destination }} may lack changes that are more than 15 minutes old."
+          remedy: Read the output of `pier export --follow`, or start that command. It catches up by itself once the cause is gone.
+          runbook: docs/runbooks/failed-replication.md#symptoms
+
       # In the rules about the doctor's findings, the ranges bridge a restart or a change of leader.
       # The excluded checks have alerts of their own, which ignore a single node that is cut off from the others.
       - alert: PierDoctorCritical

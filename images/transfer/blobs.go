@@ -13,6 +13,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"pier/images/remote"
 	"pier/internal/model"
@@ -22,7 +23,27 @@ import (
 // maxMounts is how many other destination repositories are searched for a blob before the blob is sent.
 const maxMounts = 5
 
-func (p *pusher) addBlobs(
+// blobSender is the part of a strategy that streams blobs from the source to the destination.
+type blobSender struct {
+	Options
+	from  Source
+	store blobStore
+
+	blobSlots *semaphore.Weighted
+	holders   *memo[string] // For each blob, the first destination repository that received it.
+}
+
+func newBlobSender(from Source, store blobStore, o Options) *blobSender {
+	return &blobSender{
+		Options:   o,
+		from:      from,
+		store:     store,
+		blobSlots: semaphore.NewWeighted(blobsAtOnce),
+		holders:   &memo[string]{},
+	}
+}
+
+func (p *blobSender) addBlobs(
 	ctx context.Context, r *repository, _ manifest, required, optional []oci.Descriptor,
 ) (map[digest.Digest]error, error) {
 	r.blobs.forgetIfFull()
@@ -55,7 +76,7 @@ func (p *pusher) addBlobs(
 
 // addBlob adds a blob to a repository. If several repositories need the same blob, the first one sends it, while the
 // others wait and then mount it.
-func (p *pusher) addBlob(ctx context.Context, r *repository, blob oci.Descriptor) error {
+func (p *blobSender) addBlob(ctx context.Context, r *repository, blob oci.Descriptor) error {
 	var isFirst bool
 	var err error
 
@@ -63,20 +84,25 @@ func (p *pusher) addBlob(ctx context.Context, r *repository, blob oci.Descriptor
 		isFirst = true
 		err = p.mountOrSend(ctx, r, blob, "")
 		if err != nil {
+			p.holders.forget(blob.Digest)
 			return ""
 		}
 		return r.destName
 	})
-	if isFirst || holder == r.destName {
+	if isFirst {
 		return err
 	}
 
+	// An earlier transfer of a Replicator may have sent the blob to this repository, which may have lost it since.
+	if holder == r.destName {
+		holder = ""
+	}
 	return p.mountOrSend(ctx, r, blob, holder)
 }
 
 // mountOrSend adds a blob unless the repository already has it. holder names another destination repository that has
 // the blob, or is empty if none is known.
-func (p *pusher) mountOrSend(ctx context.Context, r *repository, blob oci.Descriptor, holder string) error {
+func (p *blobSender) mountOrSend(ctx context.Context, r *repository, blob oci.Descriptor, holder string) error {
 	if err := p.blobSlots.Acquire(ctx, 1); err != nil {
 		return err
 	}
@@ -88,7 +114,7 @@ func (p *pusher) mountOrSend(ctx context.Context, r *repository, blob oci.Descri
 		}
 	}
 
-	atDest, err := p.to.HasBlob(ctx, r.destName, blob.Digest)
+	atDest, err := p.store.HasBlob(ctx, r.destName, blob.Digest)
 	if err != nil {
 		return classify(err)
 	}
@@ -111,7 +137,7 @@ func (p *pusher) mountOrSend(ctx context.Context, r *repository, blob oci.Descri
 
 // mount links a blob from holder, another destination repository that already contains it, and reports whether that was
 // possible.
-func (p *pusher) mount(ctx context.Context, r *repository, d digest.Digest, holder string) (bool, error) {
+func (p *blobSender) mount(ctx context.Context, r *repository, d digest.Digest, holder string) (bool, error) {
 	// Without this check, a manifest could obtain another repository's private layer just by naming its digest.
 	if err := p.checkSource(ctx, r, d); err != nil {
 		return false, err
@@ -120,12 +146,12 @@ func (p *pusher) mount(ctx context.Context, r *repository, d digest.Digest, hold
 		return true, nil
 	}
 
-	mounted, err := p.to.MountBlob(ctx, r.destName, holder, d)
+	mounted, err := p.store.MountBlob(ctx, r.destName, holder, d)
 	return mounted, classify(err)
 }
 
 // checkSource returns an error unless a blob belongs to the source repository.
-func (p *pusher) checkSource(ctx context.Context, r *repository, d digest.Digest) error {
+func (p *blobSender) checkSource(ctx context.Context, r *repository, d digest.Digest) error {
 	err := checkBlob(ctx, p.from, r.name, d)
 
 	switch {
@@ -158,7 +184,7 @@ func isBorrowed(err error) bool {
 
 // mayMount reports whether a repository may get a blob from holder. A bundle can claim any team's private layer as
 // borrowed, so such a blob stays in its innermost namespace, unless the user has chosen what the import covers.
-func (p *pusher) mayMount(r *repository, d digest.Digest, holder string) bool {
+func (p *blobSender) mayMount(r *repository, d digest.Digest, holder string) bool {
 	b, isBundle := p.from.(*bundle)
 	if !isBundle {
 		return true
@@ -170,7 +196,7 @@ func (p *pusher) mayMount(r *repository, d digest.Digest, holder string) bool {
 }
 
 // findHolder returns another destination repository from which the caller may pull a blob, or "" if it finds none.
-func (p *pusher) findHolder(ctx context.Context, r *repository, d digest.Digest) string {
+func (p *blobSender) findHolder(ctx context.Context, r *repository, d digest.Digest) string {
 	if p.Holders == nil {
 		return ""
 	}
@@ -180,7 +206,7 @@ func (p *pusher) findHolder(ctx context.Context, r *repository, d digest.Digest)
 	candidates = candidates[:min(len(candidates), maxMounts)]
 
 	for _, name := range candidates {
-		if has, _ := p.to.HasBlob(ctx, name, d); has {
+		if has, _ := p.store.HasBlob(ctx, name, d); has {
 			return name
 		}
 	}
@@ -188,7 +214,7 @@ func (p *pusher) findHolder(ctx context.Context, r *repository, d digest.Digest)
 }
 
 // send streams a blob from the source to the destination. A dry run only opens the blob and counts its size.
-func (p *pusher) send(ctx context.Context, r *repository, blob oci.Descriptor) error {
+func (p *blobSender) send(ctx context.Context, r *repository, blob oci.Descriptor) error {
 	u := &upload{from: p.from, repo: r, blob: model.Blob{Digest: blob.Digest, Size: blob.Size}}
 
 	first, err := u.open(ctx)
@@ -203,7 +229,7 @@ func (p *pusher) send(ctx context.Context, r *repository, blob oci.Descriptor) e
 	}
 
 	attempts := 0
-	err = p.to.PushBlob(ctx, r.destName, u.blob, func() (io.ReadCloser, error) {
+	err = p.store.PushBlob(ctx, r.destName, u.blob, func() (io.ReadCloser, error) {
 		attempts++
 		if attempts == 1 {
 			return first, nil
@@ -296,6 +322,8 @@ func (u *upload) finish(pushErr error) error {
 		return nil
 	case u.sourceErr != nil:
 		return u.sourceErr
+	case isPushError(pushErr):
+		return pushErr // Another registry may respond with 400 for any reason.
 	case statusOf(pushErr) == http.StatusBadRequest, errors.Is(pushErr, ErrWrongBytes):
 		return wrongBytes(u.blob.Digest)
 	}

@@ -49,8 +49,13 @@ type ManifestStore interface {
 // error ends the transfer.
 type Destination interface {
 	ManifestStore
+	blobStore
 	// Tags lists the tags of a repository, newest first. The list is empty if the repository doesn't exist.
 	Tags(ctx context.Context, repo string) ([]model.Tag, error)
+}
+
+// blobStore is the part of a destination that receives blobs.
+type blobStore interface {
 	// HasBlob reports whether the repository has the blob.
 	HasBlob(ctx context.Context, repo string, d digest.Digest) (bool, error)
 	// MountBlob links a blob from another repository, and reports whether that was possible.
@@ -102,6 +107,8 @@ type Result struct {
 	Images int `json:"-"`
 	Begun  int `json:"-"`
 	Done   int `json:"-"`
+	// AddedTags names up to 1,000 of the added tags, as REPOSITORY:TAG.
+	AddedTags []string `json:"added_tags,omitempty"`
 	// MovedTags names the first of the moved tags with their previous images, as REPOSITORY:TAG@DIGEST.
 	MovedTags []string `json:"moved_tags,omitempty"`
 	// Added, Moved and Unchanged count tags.
@@ -158,8 +165,8 @@ type Failure struct {
 	Err    error  `json:"-"`
 }
 
-// strategy holds the steps in which Copy and Sync differ. Everything else, from the selection of tags to the walk
-// through an image, is the same for both.
+// strategy holds the steps in which Copy, Sync and a Replicator differ. Everything else, from the selection of tags to
+// the walk through an image, is the same for all.
 type strategy interface {
 	ManifestStore
 	// begin is called before the images of a repository are copied.
@@ -176,19 +183,27 @@ type strategy interface {
 	acceptSparse(r *repository, index manifest, missing map[digest.Digest]bool) (bool, error)
 }
 
+// referrerIndexer is implemented by a strategy whose destination may need to be told about referrers.
+type referrerIndexer interface {
+	// indexReferrers is called with the referrers of a subject that the destination now has.
+	indexReferrers(ctx context.Context, r *repository, subject digest.Digest, referrers []digest.Digest) error
+}
+
 // copier holds the state of one transfer.
 type copier struct {
-	from         ManifestSource
-	to           strategy
-	stored       ContentReader // If this is set, it reads what the destination has, to spare the source's rate limit.
-	selection    Selection
-	platforms    []string // If this is empty, all platforms are copied.
-	dryRun       bool
-	isBundle     bool
-	skipUntagged bool
-	partial      PartialImages
-	unlimited    bool // If this is set, maxImages doesn't apply.
-	imageSlots   *semaphore.Weighted
+	from          ManifestSource
+	to            strategy
+	stored        ContentReader // If this is set, it reads what the destination has, to spare the source's rate limit.
+	selection     Selection
+	scope         *scope
+	platforms     []string // If this is empty, all platforms are copied.
+	dryRun        bool
+	isBundle      bool
+	isReplication bool
+	skipUntagged  bool
+	partial       PartialImages
+	unlimited     bool // If this is set, maxImages doesn't apply.
+	imageSlots    *semaphore.Weighted
 
 	// If oneSubject is set, the walks of all listed referrers count their manifests together, in visitedByReferrers.
 	oneSubject         bool
@@ -222,7 +237,7 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 	}
 
 	_, isBundle := from.(*bundle)
-	p := &pusher{Options: o, from: from, to: to, blobSlots: semaphore.NewWeighted(blobsAtOnce)}
+	p := &pusher{blobSender: newBlobSender(from, to, o), to: to}
 	c := &copier{
 		from:         from,
 		to:           p,
@@ -256,7 +271,7 @@ func Copy(ctx context.Context, from Source, to Destination, o Options) (Result, 
 
 	// An incremental bundle is empty if nothing has changed since its predecessor.
 	if result.Repositories == 0 && result.Failed == 0 && !isBundle {
-		return result, absentError{errors.New("the source has no images that match")}
+		return result, errNoMatch
 	}
 	return result, nil
 }
@@ -315,19 +330,13 @@ func eachRepository(ctx context.Context, repos []*repository, do func(*repositor
 
 // list returns the selected repositories, each with its selected images.
 func (c *copier) list(ctx context.Context) ([]*repository, error) {
-	names := c.selection.names()
-	usesCatalog := names == nil
-	if usesCatalog {
-		var err error
-		names, err = c.from.Repositories(ctx)
-		if err != nil {
-			return nil, err
-		}
+	names, err := c.candidates(ctx)
+	if err != nil {
+		return nil, err
 	}
 
 	pinned := c.selection.pinned()
-	names = slices.AppendSeq(slices.Clone(names), maps.Keys(pinned))
-	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	mayBeEmpty := c.selection.names() == nil || c.scope != nil
 
 	var repos []*repository
 	for _, name := range names {
@@ -343,7 +352,7 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 
 		// A catalog also lists repositories without tags, for which distribution responds with 404.
 		isEmpty := isMissing(err) || (err == nil && r.imageCount() == 0)
-		if isEmpty && usesCatalog {
+		if isEmpty && mayBeEmpty {
 			r.noteWithoutImages()
 			return
 		}
@@ -357,6 +366,25 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 	})
 
 	return repos, context.Cause(ctx)
+}
+
+// candidates returns the sorted names of the repositories that may be selected.
+func (c *copier) candidates(ctx context.Context) ([]string, error) {
+	if c.scope != nil {
+		return []string{c.scope.repo}, nil
+	}
+
+	names := c.selection.names()
+	if names == nil {
+		var err error
+		names, err = c.from.Repositories(ctx)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	names = slices.AppendSeq(slices.Clone(names), maps.Keys(c.selection.pinned()))
+	return slices.Compact(slices.Sorted(slices.Values(names))), nil
 }
 
 // update changes the result, and reports the progress.

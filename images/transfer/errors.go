@@ -32,6 +32,8 @@ type absentError struct{ error }
 
 func (e absentError) Unwrap() error { return e.error }
 
+var errNoMatch = absentError{errors.New("the source has no images that match")}
+
 // SourceLacks reports whether a copy or an export has failed because the source doesn't have what was selected. An
 // image that lacks one of its parts doesn't count, because it exists.
 func SourceLacks(err error) bool {
@@ -95,9 +97,10 @@ func isFatal(err error) bool {
 	return fatal
 }
 
-// classify wraps an error from the cluster in a fatalError, unless the error is nil or affects only one image.
+// classify wraps an error from the cluster in a fatalError, unless the error is nil or affects only one image. It
+// leaves the results of convertPushError as they are.
 func classify(err error) error {
-	if err == nil || errors.Is(err, model.ErrOriginIgnored) {
+	if err == nil || errors.Is(err, model.ErrOriginIgnored) || isPushError(err) {
 		return err
 	}
 

@@ -123,7 +123,7 @@ func (w *walk) isAbsent(child digest.Digest, err error) bool {
 
 // acceptSparse notes the missing platforms. If a policy is needed, the destination decides when the index is pushed. A
 // dry run pushes nothing, and so assumes that there is no such policy.
-func (p *pusher) acceptSparse(r *repository, index manifest, missing map[digest.Digest]bool) (bool, error) {
+func (p *blobSender) acceptSparse(r *repository, index manifest, missing map[digest.Digest]bool) (bool, error) {
 	decoded, err := inspect.DecodeManifest(index.body)
 	if err != nil {
 		return false, fmt.Errorf("the source lacks parts of the index %s, and %w", index.digest, err)

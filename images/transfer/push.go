@@ -11,23 +11,17 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	"golang.org/x/sync/semaphore"
 
 	"pier/images/inspect"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
 
-// pusher is the strategy of Copy. It pushes to the destination as a registry client does. Its methods for blobs are in
-// blobs.go.
+// pusher is the strategy of Copy. It pushes to the destination as a registry client does.
 type pusher struct {
-	Options
-	from Source
-	to   Destination
-
-	blobSlots *semaphore.Weighted
-	holders   memo[string] // For each blob, the first destination repository that received it, or "" if that failed.
-	undated   sync.Map     // For each destination repository, the push time of its undated tags.
+	*blobSender
+	to      Destination
+	undated sync.Map // For each destination repository, the push time of its undated tags.
 }
 
 func (p *pusher) HasManifest(ctx context.Context, repo string, d digest.Digest) (bool, error) {

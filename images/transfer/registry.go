@@ -20,6 +20,14 @@ import (
 // ErrSourceDown ends a transfer whose source registry has stopped responding, or is rate-limiting requests.
 var ErrSourceDown = errors.New("try again later")
 
+// ErrUnreachable matches the error with which Connect says that no connection to a registry could be established.
+var ErrUnreachable = errors.New("the registry is unreachable")
+
+type unreachableError string
+
+func (e unreachableError) Error() string { return string(e) }
+func (e unreachableError) Unwrap() error { return ErrUnreachable }
+
 // registry is a Source that reads another registry over the network.
 type registry struct {
 	name      remote.Name
@@ -29,7 +37,7 @@ type registry struct {
 }
 
 // Connect returns a client for the registry that a user has named. It fails if the options are invalid, or if the
-// registry is unreachable or refuses the credentials.
+// registry is unreachable.
 func Connect(ctx context.Context, text string, o OpenOptions) (*remote.Client, error) {
 	cfg, err := registryConfig(text, o)
 	if err != nil {
@@ -50,7 +58,7 @@ func Connect(ctx context.Context, text string, o OpenOptions) (*remote.Client, e
 	client := remote.New(cfg, &remote.Health{})
 	if failure, failed := errors.AsType[*remote.Error](client.Ping(ctx)); failed && failure.WholeRegistry {
 		client.CloseIdleConnections()
-		return nil, fmt.Errorf("%s: %s", cfg.Name, failure.Reason)
+		return nil, unreachableError(string(cfg.Name) + ": " + failure.Reason)
 	}
 
 	return client, nil
@@ -75,6 +83,11 @@ func openRegistry(ctx context.Context, text string, o OpenOptions) (Opened, erro
 
 // registryConfig validates the name and the options that a user gave for a registry.
 func registryConfig(text string, o OpenOptions) (remote.Config, error) {
+	if strings.Contains(text, "@") {
+		return remote.Config{}, errors.New("the registry's URL can have neither credentials nor a digest; " +
+			"use --user and --password-file, or name the digest in a pattern")
+	}
+
 	name, address := remote.ParseName(text)
 	if remote.CanonicalHost(name.Host()) == remote.DockerHub {
 		// Users write https://docker.io to tell it from a file name, but Docker Hub's API is on another host.

@@ -67,10 +67,12 @@ type contents struct {
 	// refused holds the tags that the destination has refused so far; see retryRefusedTags.
 	refused []refusedTag
 
+	blobs       memo[error]    // the result of copying each blob, unless the transfer is a Sync
+	foundAtDest memo[struct{}] // the manifests that a Replicator has found under the destination's tags
+
 	// Only Copy uses these fields.
 	newestDestTag string
 	destTags      map[string]model.Tag // the tags from before the transfer
-	blobs         memo[error]          // the result of copying each blob
 }
 
 // tagChange is a tag that is ready to be set, because everything that its image references has been copied. If Body is
@@ -109,12 +111,14 @@ func (r *repository) list(ctx context.Context) error {
 	isPinned := func(image Image) bool { return image.Tag == "" && slices.Contains(r.pinned, image.Digest) }
 	r.selected = slices.DeleteFunc(r.selected, isPinned)
 	r.selected = append(r.selected, imagesOfDigests(r.pinned)...)
+	r.selected = slices.DeleteFunc(r.selected, func(image Image) bool { return !r.scope.includes(image) })
 
 	if err := r.selectCompanions(ctx); err != nil {
 		r.selected = nil
 		r.attachments = nil
 		return err
 	}
+	r.selected = append(r.selected, r.scope.platformImages()...)
 
 	if len(r.selected) == 0 {
 		r.attachments = slices.DeleteFunc(r.attachments, func(image Image) bool { return image.onlyWithSubject })
@@ -221,6 +225,10 @@ func (r *repository) copyAll(ctx context.Context) {
 		return
 	}
 
+	for _, platform := range r.scope.platformImages() {
+		r.parts.offer(platform.Digest, struct{}{})
+	}
+
 	attachments := slices.Clone(r.attachments)
 	r.copyImages(ctx, r.selected)
 	r.retryUnlisted(ctx)
@@ -271,12 +279,16 @@ func (r *repository) takeWantedAttachments(ctx context.Context) []Image {
 }
 
 // wantsAttachment reports whether an attachment should be copied. If the transfer is limited to some tags
-// or platforms, attachments are copied only for the manifests that the destination has.
+// or platforms, attachments are copied only for the manifests that the destination has. A Replicator doesn't ask its
+// destination, which could claim to have an image in order to get its SBOM.
 func (r *repository) wantsAttachment(ctx context.Context, image Image) bool {
 	subject := image.subject()
 	selectsEverything := r.selectsAllTags() && len(r.platforms) == 0 && !image.onlyWithSubject
-	if selectsEverything || r.complete.has(subject) {
+	if (selectsEverything && r.scope.includes(image)) || r.complete.has(subject) {
 		return true
+	}
+	if r.isReplication {
+		return false
 	}
 
 	atDest, err := r.hasManifest(ctx, subject)
@@ -481,6 +493,9 @@ func (r *repository) setTag(ctx context.Context, change tagChange) error {
 	r.update(func(result *Result) {
 		if change.Replaces == "" {
 			result.Added++
+			if len(result.AddedTags) < maxFailures {
+				result.AddedTags = append(result.AddedTags, r.destName+":"+change.Tag)
+			}
 		} else {
 			result.Moved++
 			if len(result.MovedTags) < maxFailures {
@@ -508,7 +523,12 @@ func (r *repository) pushManifest(ctx context.Context, push model.ManifestPush, 
 		r.note(r.displayName(), originNote)
 		return nil
 	}
-	if missingChild != "" && statusOf(err) == http.StatusBadRequest {
+
+	refusesSparse := missingChild != "" && statusOf(err) == http.StatusBadRequest
+	switch {
+	case refusesSparse && isPushError(err):
+		return fmt.Errorf("the source lacks the manifest %s of this index; %w", missingChild, err)
+	case refusesSparse:
 		return sparseError{missingChild}
 	}
 	return err
@@ -546,6 +566,9 @@ func (r *repository) loadDigest(ctx context.Context, d digest.Digest, mayBeAtDes
 func (r *repository) hasManifest(ctx context.Context, d digest.Digest) (bool, error) {
 	if _, err := oci.ParseDigest(string(d)); err != nil {
 		return false, err
+	}
+	if r.foundAtDest.has(d) {
+		return true, nil
 	}
 	return r.to.HasManifest(ctx, r.destName, d)
 }

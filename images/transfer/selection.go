@@ -131,6 +131,16 @@ func (s Selection) tagPatterns(repo string) []string {
 	return patterns
 }
 
+// SelectsRepository reports whether a pattern selects a repository, or some of its images.
+func (s Selection) SelectsRepository(repo string) bool {
+	return len(s.tagPatterns(repo)) > 0
+}
+
+// SelectsTag reports whether a pattern selects a tag.
+func (s Selection) SelectsTag(repo, tag string) bool {
+	return s.SelectsRepository(repo) && pattern.MatchTag(tag, s.tagPatterns(repo)...)
+}
+
 // rename returns the destination name of a selected repository. It fails if either name is invalid.
 func (s Selection) rename(repo string) (string, error) {
 	if _, err := oci.ParseRepo(repo); err != nil && repo != "" {

@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 
@@ -197,32 +198,44 @@ func (w *walk) copyReferrers(ctx context.Context) {
 			referrers = append(slices.Clone(referrers), attestation)
 		}
 
+		var copied []digest.Digest
 		for _, referrer := range referrers {
-			if err := w.copyReferrer(ctx, subject, referrer); err != nil {
+			isCopied, err := w.copyReferrer(ctx, subject, referrer)
+			if err != nil {
 				w.failManifest(ctx, referrer, err)
+			}
+			if isCopied {
+				copied = append(copied, referrer)
 			}
 			if w.visited.Load() > maxManifests {
 				return
 			}
 		}
+
+		if indexer, ok := w.to.(referrerIndexer); ok {
+			if err := indexer.indexReferrers(ctx, w.repository, subject, copied); err != nil {
+				w.failManifest(ctx, subject, fmt.Errorf("list the image's referrers at the destination: %w", err))
+			}
+		}
 	}
 }
 
-// copyReferrer copies one referrer. It is not an error if the source has deleted the referrer since listing it.
-func (w *walk) copyReferrer(ctx context.Context, subject, referrer digest.Digest) error {
+// copyReferrer copies one referrer, and reports whether the destination now has it. It is not an error if the source
+// has deleted the referrer since listing it.
+func (w *walk) copyReferrer(ctx context.Context, subject, referrer digest.Digest) (bool, error) {
 	err := w.copyManifest(ctx, referrer, 0)
 	if errors.Is(err, errOtherBuild) {
-		return nil
+		return false, nil
 	}
-	if !errors.Is(err, missingManifest(referrer.String())) {
-		return err
+	if !isMissing(err) {
+		return err == nil, err
 	}
 
 	listed, listErr := w.from.Referrers(ctx, w.name, subject)
 	if listErr == nil && !slices.Contains(listed, referrer) {
-		return nil
+		return false, nil
 	}
-	return err
+	return false, err
 }
 
 func (w *walk) failManifest(ctx context.Context, d digest.Digest, err error) {

@@ -54,6 +54,8 @@ type valueSchema struct {
 	Ref         string                 `json:"$ref"`
 	Properties  map[string]valueSchema `json:"properties"`
 	Definitions map[string]valueSchema `json:"definitions"`
+	// Entries is either false, or the schema of the entries whose names the user chooses.
+	Entries json.RawMessage `json:"additionalProperties"`
 }
 
 // The chart refuses a value that its schema lacks. A value that only values.yaml loses would be accepted and ignored.
@@ -78,6 +80,11 @@ func TestHelmChartValuesAreStable(t *testing.T) {
 func addProperties(inventory golden.Inventory, path string, schema valueSchema, definitions map[string]valueSchema) {
 	if name, ok := strings.CutPrefix(schema.Ref, "#/definitions/"); ok {
 		schema = definitions[name]
+	}
+
+	var entries valueSchema
+	if json.Unmarshal(schema.Entries, &entries) == nil {
+		addProperties(inventory, path+".NAME", entries, definitions)
 	}
 
 	for name, property := range schema.Properties {

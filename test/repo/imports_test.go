@@ -118,6 +118,7 @@ var arrows = map[string][]string{
 	},
 	"cmd/pier/repair":    {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},
 	"cmd/pier/scan":      {"api/client", "images/report", "images/transfer"},
+	"cmd/pier/replicate": {"api/client", "fsm", "images/remote", "images/transfer"},
 	"cmd/pier/workloads": {},
 	"cmd/pier/harbor": {
 		"api/access/auth", "api/client", "cmd/pier/apply", "fsm", "images", "images/remote", "images/transfer",
@@ -140,7 +141,7 @@ var arrows = map[string][]string{
 		"cmd/pier/node",
 	},
 	"cmd/pier/commands/doctor": {"api/client", "cmd/pier/cli", "cmd/pier/clientcheck", "cmd/pier/doctor"},
-	"cmd/pier/commands/export": {"cmd/pier/cli", "images/transfer"},
+	"cmd/pier/commands/export": {"cmd/pier/cli", "cmd/pier/replicate", "images/remote", "images/transfer"},
 	"cmd/pier/commands/group":  {"api/client", "cmd/pier/cli", "cmd/pier/config"},
 	"cmd/pier/commands/image": {
 		"api/client", "cmd/pier/cli", "cmd/pier/commands/trash", "cmd/pier/workloads", "images/report",

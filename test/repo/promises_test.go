@@ -144,6 +144,11 @@ var promiseTests = map[string][]string{
 		"images.TestCutOffLeaderRepeatsFewEvents",
 		"images.TestHeldFindingsSurviveTheLeaderAndStayInOrder",
 	},
+	"brings every selected tag": {
+		"replicate.TestImagesArriveWithPlatformsAndAttachments",
+		"replicate.TestOutageHealsAlthoughItsEventsNameLostContent",
+		"replicate.TestFailedImageIsNamedAndRetriedWhileOthersArrive",
+	},
 	"the cluster secret or an invite": {
 		"access.TestNonMembersAreRefused",
 	},

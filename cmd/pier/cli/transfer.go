@@ -22,6 +22,85 @@ func (s *Session) EndEarly(result any, omissions *transfer.Omissions, cause erro
 	return cause
 }
 
+// RegistryFlags holds the flags with which `pier import` and `pier export` reach another registry.
+type RegistryFlags struct {
+	user, passwordFile, caFile string
+	helpers                    []string
+}
+
+// AddFlags adds the flags to a command. role is "source" or "destination".
+func (f *RegistryFlags) AddFlags(cmd *cobra.Command, role string) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.user, "user", "", "user name for the "+role+" registry")
+	flags.StringVar(&f.passwordFile, "password-file", "", "file with the password or token of --user; - for standard input")
+	flags.StringSliceVar(&f.helpers, "credential-helper", nil,
+		"Docker credential helper for the "+role+" registry, as HOST=PROGRAM")
+	flags.StringVar(&f.caFile, "ca", "", "file with the "+role+"'s CA certificate (PEM), in addition to the system's CAs")
+}
+
+// IsSet reports whether the user has given any of the flags.
+func (f *RegistryFlags) IsSet() bool {
+	return f.user != "" || f.passwordFile != "" || f.caFile != "" || len(f.helpers) > 0
+}
+
+// Load reads the files that the flags name, and sets the credentials and the CA in o.
+func (f *RegistryFlags) Load(cmd *cobra.Command, o *transfer.OpenOptions) error {
+	if (f.user == "") != (f.passwordFile == "") {
+		return UsageError("use --user and --password-file together")
+	}
+
+	if f.caFile != "" {
+		ca, err := os.ReadFile(f.caFile)
+		if err != nil {
+			return err
+		}
+		o.CA = string(ca)
+	}
+
+	password, err := ReadRegistryPassword(cmd, f.passwordFile)
+	if err != nil {
+		return err
+	}
+
+	o.User = f.user
+	o.Password = password
+	o.CredentialHelpers = f.helpers
+	return nil
+}
+
+// PrintCopied says what a transfer into a registry has changed, which tags it has overwritten, and what it has left out.
+func PrintCopied(w io.Writer, r transfer.Result, dryRun bool) {
+	tags := []string{Outcome(Counted(r.Added, "tag"), "added", dryRun)}
+	if r.Moved > 0 {
+		tags = append(tags, Outcome(humanize.Comma(int64(r.Moved)), "moved", dryRun))
+	}
+	if r.Unchanged > 0 {
+		tags = append(tags, humanize.Comma(int64(r.Unchanged))+" unchanged")
+	}
+	if r.Referrers > 0 {
+		tags = append(tags, Outcome(Counted(r.Referrers, "referrer"), "added", dryRun))
+	}
+
+	fmt.Fprintf(w, "%s: %s; %s\n",
+		Counted(r.Repositories, "repository"), strings.Join(tags, ", "), Outcome(FormatSize(r.Bytes), "copied", dryRun))
+	for _, previous := range r.MovedTags {
+		fmt.Fprintln(w, "  "+Outcome(previous, "replaced", dryRun))
+	}
+	if more := r.Moved - len(r.MovedTags); more > 0 {
+		fmt.Fprintf(w, "  and %d more\n", more)
+	}
+
+	PrintOmissions(w, r.Omissions)
+}
+
+// Outcome returns a phrase such as "3 tags added", or "3 tags would be added" for a dry run.
+func Outcome(subject, participle string, dryRun bool) string {
+	if dryRun {
+		return subject + " would be " + participle
+	}
+	return subject + " " + participle
+}
+
 // PrintOmissions lists what a transfer has left out, with the reason for each item.
 func PrintOmissions(w io.Writer, r transfer.Omissions) {
 	if r.Failed > 0 {

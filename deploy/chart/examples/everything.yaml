@@ -1,4 +1,4 @@
-# Five nodes behind an Ingress, with alerts, a nightly backup, a scanner, and reports of the images that run.
+# Five nodes behind an Ingress, with alerts, a nightly backup, a scanner, an export, and reports of the images that run.
 image: {repository: pier}
 hostname: registry.example.org
 existingSecret: pier
@@ -16,3 +16,5 @@ backup:
   args: [s3://bucket/pier, --encrypt-to, age1sc58afxzqw0pckkfw3ymhwwmvtptydvnhyh5w4l6hs4302lekpxskj2tx9, --keep, "7d,4w,12m"]
 inUse: {enabled: true, existingSecret: pier-in-use}
 scan: {enabled: true, image: pier-scan, existingSecret: pier-scan}
+exports:
+  cloud: {url: https://cloud.example.org, patterns: ["prod/**:v*"], user: ci, existingSecret: pier-export, args: [--as, acme]}

@@ -39,8 +39,8 @@ metadata:
 {{- end }}
 
 {{/*
-The nodes, the two jobs and the scanner are the chart's workloads. Templates get a workload as a dictionary, which has
-the root context as "root", the suffix of the workload's name as "suffix", and its section of the values as "values".
+The nodes, the two jobs, the scanner and the exports are the chart's workloads. Templates get a workload as a dictionary,
+which has the root context as "root", the suffix of its name as "suffix", and its section of the values as "values".
 */}}
 
 {{/* Only the nodes' labels have no suffix, so the Services select no other pod. It takes a workload. */}}
@@ -192,7 +192,7 @@ spec:
 {{- include "pier.account" . }}
 {{- end }}
 
-{{/* A pod that calls the registry. It takes a workload with "args". */}}
+{{/* A pod that calls the registry. It takes a workload with "args", which may have a "metricsPort". */}}
 {{- define "pier.clientPod" -}}
 {{- $secret := required (printf "the workload pier%s needs an existingSecret" .suffix) .values.existingSecret -}}
 {{ include "pier.pod" . }}
@@ -201,6 +201,9 @@ spec:
       image: {{ .values.image | default (include "pier.image" .root) | quote }}
       {{- include "pier.container" . | nindent 6 }}
       args: {{ toJson .args }}
+      {{- with .metricsPort }}
+      ports: [{name: metrics, containerPort: {{ . }}}]
+      {{- end }}
       envFrom: [{secretRef: {name: {{ $secret | quote }}}}]
       env:
         - name: PIER_SERVER

@@ -232,6 +232,7 @@ func TestStandardPodValuesReachOnlyTheirPod(t *testing.T) {
 
 	for section, name := range map[string]string{
 		"": "pier", "backup.": "pier-backup", "inUse.": "pier-in-use", "scan.": "pier-scan",
+		"exports.cloud.": "pier-export-cloud",
 	} {
 		var flags []string
 		for _, key := range keys {
@@ -308,6 +309,7 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		"replica=5": "replica", "replicas=2": "replicas", "hostname=": "hostname", "settings.join=a": "sets join itself",
 		"ingress.enabled=true": "trusted-proxies", "inUse.enabled=true": "needs an existingSecret",
 		"scan.enabled=true,scan.existingSecret=s": "scan.image",
+		"exports.a.url=bundle.tar":                "url",
 
 		"settings.token-tll=10m":                    "token-tll",
 		"zones=null,global=null,tls=null":           "--reset-then-reuse-values",

@@ -21,6 +21,9 @@ import (
 // TestMissingVirtualIPIsReported in cmd/pier/node pins its name and label instead.
 const virtualIPMetric = "pier_virtual_ip_holders"
 
+// exportMetric comes from a command, and not from a node.
+const exportMetric = "pier_export_current_timestamp_seconds"
+
 var (
 	// metricRow matches the name in a row of the metrics reference.
 	metricRow = regexp.MustCompile("(?m)^\\| `(pier_\\w+)`")
@@ -60,7 +63,7 @@ func wantPreviousMetrics(t *testing.T, nodes []*process.Node) {
 	wait.Until(t, waitTimeout, "the previous version exports all its metrics", func() error {
 		list = strings.Join(scrape(t, nodes), "\n") + "\n"
 		for _, row := range documented {
-			if !strings.Contains(list, row[1]+" ") && row[1] != virtualIPMetric {
+			if !strings.Contains(list, row[1]+" ") && row[1] != virtualIPMetric && row[1] != exportMetric {
 				return fmt.Errorf("no node exports %s; make the cluster use its feature", row[1])
 			}
 		}

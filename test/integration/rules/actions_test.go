@@ -4,13 +4,17 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"log"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
+	"sync"
 	"testing/fstest"
 
+	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -354,6 +358,51 @@ func exportBundle(tr *trial) error {
 func pullThenExport(tr *trial) error {
 	tr.refreshTag()
 	return exportBundle(tr)
+}
+
+func pullThenReplicate(tr *trial) error {
+	tr.refreshTag()
+	return replicate(tr)
+}
+
+// replicate exports the repository to a registry that records all it receives.
+func replicate(tr *trial) error {
+	var mu sync.Mutex
+	var received []byte
+
+	destination := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		mu.Lock()
+		received = append(received, body...)
+		mu.Unlock()
+
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		destination.ServeHTTP(w, r)
+	})}
+
+	listener, err := tr.Net.Of("destination").Listen(tr.Net.Address())
+	tr.must(err)
+	go func() { _ = server.Serve(listener) }()
+	defer func() { _ = server.Close() }()
+
+	to, err := transfer.Connect(tr.T.Context(), "http://"+listener.Addr().String(), transfer.OpenOptions{Dial: tr.DialContext})
+	tr.must(err)
+
+	options := transfer.ReplicateOptions{Selection: transfer.Selection{Patterns: []string{tr.repo}}}
+	result, exportErr := transfer.NewReplicator(tr.api.Strict(), to, options).Copy(tr.T.Context(), nil)
+
+	mu.Lock()
+	defer mu.Unlock()
+	tr.received = append(tr.received, received...)
+
+	if err := withFailures(exportErr, result); err != nil {
+		return err
+	}
+	if !bytes.Contains(received, tr.image.Manifest) || !bytes.Contains(received, tr.layer()) {
+		return errors.New("the destination lacks the image")
+	}
+	return nil
 }
 
 // withFailures adds the failures of single images to the error of a transfer.

@@ -25,6 +25,8 @@ func declaredMetrics(t *testing.T) map[string]string {
 	if err != nil {
 		t.Fatal(err)
 	}
+	paths = append(paths, "../../../cmd/pier/commands/export/metrics.go")
+
 	help := make(map[string]string)
 	for _, path := range slices.DeleteFunc(paths, func(p string) bool { return strings.HasSuffix(p, "_test.go") }) {
 		for _, m := range declaration.FindAllStringSubmatch(readFile(t, path), -1) {
@@ -43,6 +45,7 @@ var metricLabels = map[string]string{
 	"pier_credentials_":                  "kind",
 	"pier_doctor_critical_findings":      "check node",
 	"pier_doctor_findings":               "check level node",
+	"pier_export_":                       "destination",
 	"pier_http_body_bytes_total":         "direction",
 	"pier_http_request_duration_seconds": "method route",
 	"pier_http_requests_total":           "method route status",
@@ -73,6 +76,7 @@ const metricsHead = "# Metrics\n\n" +
 	"[Monitoring](../guides/monitoring.md) says how to collect them. Names that end in `_total` are counters. A node " +
 	"also has the usual\n`go_` and `process_` metrics. Names, units and labels are [stable](stability.md), but labels " +
 	"may get new values. This page is generated.\n\n" +
+	"The `pier_export_` metric comes from `pier export --follow --metrics-listen`, and not from a node.\n\n" +
 	"| metric | labels | meaning |\n|---|---|---|\n"
 
 func TestMetricsReferenceIsUpToDate(t *testing.T) {

@@ -1,87 +1,121 @@
-// Package export implements `pier export`, which writes images to a file.
+// Package export implements `pier export`, which copies images to a file (bundle.go) or to another registry
+// (registry.go).
 package export
 
 import (
 	"errors"
-	"fmt"
-	"io"
-	"strings"
+	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"pier/cmd/pier/cli"
 	"pier/images/transfer"
 	"pier/internal/model"
-	"pier/internal/pattern"
+	"pier/internal/units"
 )
+
+const exportHelp = "DESTINATION is a registry if it begins with https:// or http://, and otherwise a file.\n" +
+	"A PATTERN selects repositories or tags, such as 'factory/**' or 'factory/app:v*'. Signatures and\n" +
+	"other referrers are included. Untagged images are included only if you name them as REPOSITORY@DIGEST.\n\n" +
+	"A registry gets only what it lacks, with the same digests. Nothing is deleted there, but each tag\n" +
+	"that differs is overwritten; --dry-run lists those tags. With --follow, the command keeps running,\n" +
+	"copies each change, and retries what has failed. -o json then prints one object per line.\n\n" +
+	"A file becomes a bundle for an air-gapped site: a tar archive of an OCI image layout, which\n" +
+	"`pier import` can read. With --since, the bundle is incremental: it contains only what has changed\n" +
+	"since an earlier bundle. Import such bundles in the order in which you exported them.\n\n" +
+	"If an image fails, the others are still exported. The exit code is then 1, or 4 if a lost quorum\n" +
+	"is the cause."
+
+// exportOptions holds the flags of `pier export`.
+type exportOptions struct {
+	cli.Session
+	selection   transfer.Selection
+	digestsFile string
+	since       string
+
+	registry      cli.RegistryFlags
+	follow        bool
+	every         time.Duration
+	metricsListen string
+}
 
 // New returns the `pier export` command.
 func New() *cobra.Command {
-	s := &cli.Session{}
-	var export transfer.ExportOptions
-	var digestsFile string
+	o := &exportOptions{every: time.Hour}
 
 	cmd := &cobra.Command{
-		Use:   "export FILE PATTERN...",
-		Short: "Export images to a bundle file for an air-gapped site",
-		Long: "A PATTERN selects repositories or tags, such as 'factory/**' or 'factory/app:v*'. Signatures and\n" +
-			"other referrers are included. The bundle is a tar archive of an OCI image layout, which\n" +
-			"`pier import` can read. Untagged images are included only if you name them as REPOSITORY@DIGEST.\n\n" +
-			"With --since, the bundle is incremental: it contains only what has changed since an earlier bundle.\n" +
-			"Import such bundles in the order in which you exported them.\n\n" +
-			"If an image can't be read, it is left out and the exit code is 1, or 4 if a lost quorum is the cause.",
-		Example: "  pier export monday.tar 'factory/**'\n  pier export tuesday.tar 'factory/**' --since monday.tar",
-		Args:    cobra.MinimumNArgs(2),
-		RunE: func(_ *cobra.Command, args []string) error {
-			digests, err := cli.ReadDigests(digestsFile, "")
-			if err != nil {
-				return err
-			}
-
-			export.Digests = digests
-			export.Patterns = args[1:]
-			return exportBundle(s, args[0], export)
-		},
+		Use:   "export DESTINATION PATTERN...",
+		Short: "Replicate images to another registry, or export them to a file",
+		Long:  exportHelp,
+		Example: "  pier export https://cloud.example.org 'prod/**:v*' --as acme --user ci --password-file ci.txt\n" +
+			"  pier export https://standby.lan '**' --user hq --password-file hq.txt --follow\n" +
+			"  pier export monday.tar 'factory/**'\n" +
+			"  pier export tuesday.tar 'factory/**' --since monday.tar",
+		Args: cobra.MinimumNArgs(2),
+		RunE: func(_ *cobra.Command, args []string) error { return o.run(args[0], args[1:]) },
 	}
 
-	s.AddFlags(cmd)
-	cli.AddDigestsFlag(cmd, &digestsFile)
-	cmd.Flags().StringVar(&export.Since, "since", "",
-		"earlier bundle file; export only what has changed since that bundle")
-	cmd.Flags().BoolVar(&export.DryRun, "dry-run", false, "show what the bundle would contain without writing it")
+	o.AddFlags(cmd)
+	o.registry.AddFlags(cmd, "destination")
+	cli.AddDigestsFlag(cmd, &o.digestsFile)
 
+	flags := cmd.Flags()
+	flags.StringVar(&o.selection.As, "as", "",
+		"prefix for the names in a registry; with a single PATTERN, it replaces the segments before the first *")
+	flags.BoolVarP(&o.follow, "follow", "f", false, "keep running, and copy each change to the registry")
+	flags.Var((*units.DurationFlag)(&o.every), "every", "with --follow, how often to compare all selected images")
+	flags.StringVar(&o.metricsListen, "metrics-listen", "",
+		"with --follow, address that serves /metrics to anyone, such as 127.0.0.1:9501")
+	flags.StringVar(&o.since, "since", "", "earlier bundle file; export only what has changed since that bundle")
+	flags.BoolVar(&o.DryRun, "dry-run", false, "show what would be exported without changing anything")
+
+	cmd.MarkFlagsMutuallyExclusive("follow", "dry-run")
 	return cmd
 }
 
-func exportBundle(s *cli.Session, file string, export transfer.ExportOptions) error {
-	if err := checkExportArgs(file, export.Patterns); err != nil {
+func (o *exportOptions) run(destination string, patterns []string) error {
+	if err := o.checkFlags(destination); err != nil {
 		return err
 	}
 
-	bar := cli.NewProgress(s.Cmd)
-	export.Progress = cli.CopyProgress(bar)
-	bundle, err := transfer.Export(s.Context(), s.Client(), file, export)
-	bar.Clear()
-	if transfer.SourceLacks(err) {
-		err = cli.NoSuchImage("%v", err)
-	}
+	digests, err := cli.ReadDigests(o.digestsFile, "")
 	if err != nil {
-		return s.EndEarly(&bundle, &bundle.Omissions, cli.OrInterrupted(s.Cmd, err, "no bundle was written"))
+		return err
 	}
 
-	err = s.Print(bundle, func(w io.Writer) {
-		fmt.Fprintf(w, "%s: %s\n", file, describeBundle(bundle))
-		cli.PrintOmissions(w, bundle.Omissions)
-		if export.DryRun {
-			fmt.Fprintln(w, "nothing was written (--dry-run)")
-		} else {
-			fmt.Fprintln(w, "wrote", cli.AbsolutePath(file))
-		}
-	})
-	return cli.ExitUnless(bundle.Failed == 0, exitCodeOf(bundle.Failures), err)
+	o.selection.Digests = digests
+	o.selection.Patterns = patterns
+	if err := o.selection.Check(); err != nil {
+		return cli.UsageError("%w", err)
+	}
+
+	if isURL(destination) {
+		return o.exportToRegistry(destination)
+	}
+	return o.exportBundle(destination)
 }
 
-// exitCodeOf returns the exit code for a bundle that lacks some of the selected images.
+// checkFlags returns a usage error for an invalid value, and for a flag that would have no effect.
+func (o *exportOptions) checkFlags(destination string) error {
+	isSet := o.Cmd.Flags().Changed
+	needsRegistry := o.registry.IsSet() || o.follow || isSet("as")
+
+	switch {
+	case needsRegistry && !isURL(destination):
+		return cli.UsageError("--as, --follow, --user, --password-file, --credential-helper and --ca apply only when the " +
+			"destination is a registry; give its URL, such as https://cloud.example.org")
+	case isSet("since") && isURL(destination):
+		return cli.UsageError("--since applies only to files; a registry always gets only what it lacks")
+	case !o.follow && slices.ContainsFunc([]string{"every", "metrics-listen"}, isSet):
+		return cli.UsageError("--every and --metrics-listen need --follow")
+	case o.every <= 0:
+		return cli.UsageError("--every: want a positive duration, such as 1h")
+	}
+	return nil
+}
+
+// exitCodeOf returns the exit code for an export that lacks some of the selected images.
 func exitCodeOf(failures []transfer.Failure) int {
 	for _, failure := range failures {
 		if errors.Is(failure.Err, model.ErrNoQuorum) {
@@ -89,38 +123,4 @@ func exitCodeOf(failures []transfer.Failure) int {
 		}
 	}
 	return cli.ExitFailure
-}
-
-func checkExportArgs(file string, patterns []string) error {
-	selection := transfer.Selection{Patterns: patterns}
-	if err := selection.Check(); err != nil {
-		return cli.UsageError("%w", err)
-	}
-
-	switch {
-	case file == "-":
-		return cli.UsageError("a bundle can't be written to standard output; name a file")
-	case !pattern.Pattern(file).IsLiteral():
-		return cli.UsageError("the first argument looks like a pattern; name the file first, and then the patterns")
-	case strings.HasSuffix(file, "gz"):
-		return cli.UsageError("a bundle isn't compressed, because its layers already are; use a file name that ends in .tar")
-	}
-
-	return cli.CheckDestination(file)
-}
-
-func describeBundle(r transfer.Exported) string {
-	text := cli.Counted(r.Added+r.Moved, "tag")
-	if r.Untagged > 0 {
-		text += ", " + cli.Counted(r.Untagged, "untagged image")
-	}
-	if r.Referrers > 0 {
-		text += " and " + cli.Counted(r.Referrers, "referrer")
-	}
-
-	if r.After == "" {
-		return text + ", " + cli.FormatSize(r.Bytes)
-	}
-
-	return fmt.Sprintf("%s changed, %s; import it after %s", text, cli.FormatSize(r.Bytes), r.After)
 }

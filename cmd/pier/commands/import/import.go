@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
@@ -42,12 +41,11 @@ const importHelp = "Use this command to migrate from another registry, or to loa
 // importOptions holds the flags of `pier import`.
 type importOptions struct {
 	cli.Session
-	digestsFile  string
-	copy         transfer.ImportOptions
-	open         transfer.OpenOptions
-	passwordFile string
-	caFile       string
-	translateTo  string
+	digestsFile string
+	copy        transfer.ImportOptions
+	open        transfer.OpenOptions
+	registry    cli.RegistryFlags
+	translateTo string
 }
 
 // New returns the `pier import` command.
@@ -77,6 +75,7 @@ func New() *cobra.Command {
 		},
 	}
 	o.AddFlags(cmd)
+	o.registry.AddFlags(cmd, "source")
 	cli.AddDigestsFlag(cmd, &o.digestsFile)
 
 	flags := cmd.Flags()
@@ -90,12 +89,6 @@ func New() *cobra.Command {
 		"date each tag by its image's creation time; use this if the files have lost their timestamps")
 	flags.BoolVar(&o.copy.AnyOrder, "any-order", false,
 		"import an incremental bundle even if the previous one wasn't imported")
-	flags.StringVar(&o.open.User, "user", "", "user name for the source registry")
-	flags.StringVar(&o.passwordFile, "password-file", "",
-		"file with the password or token of --user; - for standard input")
-	flags.StringSliceVar(&o.open.CredentialHelpers, "credential-helper", nil,
-		"Docker credential helper for the source registry, as HOST=PROGRAM")
-	flags.StringVar(&o.caFile, "ca", "", "file with the source's CA certificate (PEM), in addition to the system's CAs")
 	flags.StringVar(&o.translateTo, "translate", "",
 		"write Harbor's projects, accounts and rules into the new `DIRECTORY`, as files for pier apply")
 	cli.MarkFlagProvisional(cmd, "translate")
@@ -112,40 +105,15 @@ func (o *importOptions) check(source string) error {
 		return cli.UsageError("%w", err)
 	}
 
-	hasUser := o.open.User != ""
-	hasPassword := o.passwordFile != ""
-	hasRegistryFlags := hasUser || hasPassword || o.caFile != ""
-	if hasRegistryFlags && !transfer.IsRegistry(source) {
-		return cli.UsageError("--user, --password-file and --ca apply only when the source is a registry; " +
-			"give its URL, such as https://old.lan")
-	}
-	if len(o.open.CredentialHelpers) > 0 && !transfer.IsRegistry(source) {
-		return cli.UsageError("--credential-helper applies only when the source is a registry")
+	if o.registry.IsSet() && !transfer.IsRegistry(source) {
+		return cli.UsageError("--user, --password-file, --credential-helper and --ca apply only when the source is a " +
+			"registry; give its URL, such as https://old.lan")
 	}
 	if o.open.FullNames && transfer.IsRegistry(source) {
 		return cli.UsageError("--full-names applies only to files; use --as to give the names a prefix")
 	}
-	if hasUser != hasPassword {
-		return cli.UsageError("use --user and --password-file together")
-	}
 
-	if o.caFile != "" {
-		ca, err := os.ReadFile(o.caFile)
-		if err != nil {
-			return err
-		}
-		o.open.CA = string(ca)
-	}
-
-	if hasPassword {
-		password, err := cli.ReadRegistryPassword(o.Cmd, o.passwordFile)
-		if err != nil {
-			return err
-		}
-		o.open.Password = password
-	}
-
-	return nil
+	return o.registry.Load(o.Cmd, &o.open)
 }
 
 // isArchive reports whether an argument names an existing tar archive.
@@ -249,37 +217,11 @@ func (o *importOptions) warnIfBlocked(repo string) {
 }
 
 func (o *importOptions) summarize(w io.Writer, r transfer.Result) {
-	outcome := func(subject, participle string) string {
-		if o.copy.DryRun {
-			return subject + " would be " + participle
-		}
-		return subject + " " + participle
-	}
-
-	tags := []string{outcome(cli.Counted(r.Added, "tag"), "added")}
-	if r.Moved > 0 {
-		tags = append(tags, outcome(humanize.Comma(int64(r.Moved)), "moved"))
-	}
-	if r.Unchanged > 0 {
-		tags = append(tags, humanize.Comma(int64(r.Unchanged))+" unchanged")
-	}
-	if r.Referrers > 0 {
-		tags = append(tags, outcome(cli.Counted(r.Referrers, "referrer"), "added"))
-	}
-
-	fmt.Fprintf(w, "%s: %s; %s\n",
-		cli.Counted(r.Repositories, "repository"), strings.Join(tags, ", "), outcome(cli.FormatSize(r.Bytes), "copied"))
-	for _, previous := range r.MovedTags {
-		fmt.Fprintln(w, "  "+outcome(previous, "replaced"))
-	}
-	if more := r.Moved - len(r.MovedTags); more > 0 {
-		fmt.Fprintf(w, "  and %d more\n", more)
-	}
-	cli.PrintOmissions(w, r.Omissions)
+	cli.PrintCopied(w, r, o.copy.DryRun)
 
 	if r.Untagged > 0 {
 		fmt.Fprintf(w, "%s for deployments that pin a digest; -o json lists the digests\n",
-			outcome(cli.Counted(r.Untagged, "untagged image"), "kept"))
+			cli.Outcome(cli.Counted(r.Untagged, "untagged image"), "kept", o.copy.DryRun))
 	}
 
 	if o.copy.DryRun {

@@ -186,6 +186,26 @@ tests:
               summary: "Events have waited for the webhook argo for more than 15 minutes."
               remedy: Run `pier webhook ls` to see the error, and repair the receiver. The events are kept meanwhile.
               runbook: docs/runbooks/failed-webhooks.md#symptoms
+  # The bad commands are stuck, gone, and restarting without ever catching up. The good one has just restarted.
+  - interval: 1m
+    input_series:
+      - {series: 'pier_export_current_timestamp_seconds{job="bad", instance="stuck", destination="d"}', values: '60x40'}
+      - {series: 'pier_export_current_timestamp_seconds{job="bad", instance="gone", destination="d"}', values: '0+60x3 stale'}
+      - {series: 'pier_export_current_timestamp_seconds{job="bad", instance="restarting", destination="d"}', values: '0+60x3 0x36'}
+      - {series: 'pier_export_current_timestamp_seconds{job="good", instance="b", destination="d"}', values: '0+60x20 0x19'}
+    alert_rule_test:
+      - alertname: PierExportBehind
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: bad, instance: stuck, destination: d, severity: warning}
+            exp_annotations: &export
+              summary: "The registry d may lack changes that are more than 15 minutes old."
+              remedy: Read the output of `pier export --follow`, or start that command. It catches up by itself once the cause is gone.
+              runbook: docs/runbooks/failed-replication.md#symptoms
+          - exp_labels: {job: bad, instance: gone, destination: d, severity: warning}
+            exp_annotations: *export
+          - exp_labels: {job: bad, instance: restarting, destination: d, severity: warning}
+            exp_annotations: *export
   - interval: 1m
     input_series:
       - {series: 'pier_doctor_findings{job="bad", node="n1", check="disk", level="problem"}', values: '1x70'}

@@ -1,0 +1,118 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/opencontainers/go-digest"
+
+	"pier/images/remote"
+	"pier/internal/model"
+)
+
+// replicaSource adapts a LiveCluster to the Source interface. Unlike clusterSource, it lists no untagged images, and
+// its reads don't count as pulls. Otherwise a regular replication would keep every image from being retired.
+type replicaSource struct{ cluster LiveCluster }
+
+func (s replicaSource) Repositories(ctx context.Context) ([]string, error) {
+	return s.cluster.Repositories(ctx)
+}
+
+func (s replicaSource) Images(ctx context.Context, repo string) ([]Image, error) {
+	return clusterSource{s.cluster}.Images(ctx, repo)
+}
+
+func (s replicaSource) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
+	mediaType, body, err := s.cluster.ReadManifest(ctx, repo, digest.Digest(reference))
+	return mediaType, body, classifyPull(err)
+}
+
+func (s replicaSource) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
+	return clusterSource{s.cluster}.Referrers(ctx, repo, d)
+}
+
+func (s replicaSource) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
+	return clusterSource{s.cluster}.Blob(ctx, repo, d)
+}
+
+func (s replicaSource) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {
+	return clusterSource{s.cluster}.CheckBlob(ctx, repo, d)
+}
+
+func (s replicaSource) Companions(ctx context.Context, repo string, images []digest.Digest) ([]model.Companions, error) {
+	return s.cluster.Companions(ctx, repo, images)
+}
+
+// refresh returns the current state of a tag, which may have been listed hours ago. It returns ErrSkipTag if the tag
+// has been deleted since.
+func (s replicaSource) refresh(ctx context.Context, repo string, listed Image) (Image, error) {
+	d, err := s.cluster.ResolveTag(ctx, repo, listed.Tag)
+
+	switch {
+	case statusOf(err) == http.StatusNotFound:
+		return Image{}, ErrSkipTag
+	case err != nil:
+		return Image{}, classifyPull(err)
+	case d != listed.Digest:
+		return Image{Tag: listed.Tag, Digest: d}, nil
+	}
+	return listed, nil
+}
+
+// registryDestination is the blobStore of a Replicator. Its errors have passed convertPushError.
+type registryDestination struct{ pusher *remote.Pusher }
+
+func (d registryDestination) resolve(ctx context.Context, repo, reference string) (digest.Digest, error) {
+	found, err := d.pusher.Resolve(ctx, repo, reference)
+	return found, convertPushError(err)
+}
+
+func (d registryDestination) HasBlob(ctx context.Context, repo string, blob digest.Digest) (bool, error) {
+	has, err := d.pusher.HasBlob(ctx, repo, blob)
+	return has, convertPushError(err)
+}
+
+func (d registryDestination) MountBlob(ctx context.Context, repo, from string, blob digest.Digest) (bool, error) {
+	mounted, err := d.pusher.MountBlob(ctx, repo, from, blob)
+	return mounted, convertPushError(err)
+}
+
+func (d registryDestination) PushBlob(
+	ctx context.Context, repo string, b model.Blob, open func() (io.ReadCloser, error),
+) error {
+	return convertPushError(d.pusher.PushBlob(ctx, repo, b, open))
+}
+
+// convertPushError turns an error from a remote.Pusher into a pushError. It ends the transfer if the whole registry
+// fails.
+func convertPushError(err error) error {
+	failure, ok := errors.AsType[*remote.Error](err)
+
+	switch {
+	case !ok:
+		return err
+	case !failure.WholeRegistry:
+		return pushError{failure}
+	case failure.Status == http.StatusUnauthorized:
+		return fatalError{fmt.Errorf("%w; check --user and the password", pushError{failure})}
+	}
+	return fatalError{pushError{failure}}
+}
+
+// pushError is a failure of the registry that a Replicator pushes to. It hides the *remote.Error, which the rest of the
+// package would blame on the source.
+type pushError struct{ cause *remote.Error }
+
+func (e pushError) Error() string   { return e.cause.Upstream + ": " + e.cause.Reason }
+func (e pushError) StatusCode() int { return e.cause.Status }
+
+// Is makes an outage match model.ErrUnavailable, so that the next image with the same layer tries again.
+func (e pushError) Is(target error) bool { return e.cause.Outage && target == model.ErrUnavailable }
+
+func isPushError(err error) bool {
+	_, ok := errors.AsType[pushError](err)
+	return ok
+}
