@@ -38,6 +38,8 @@ type Summary struct {
 	Secrets map[string]string `json:"secrets"`
 	// WebhookHosts maps each webhook to its host, which an administrator has to allow.
 	WebhookHosts map[string]string `json:"webhook_hosts"`
+	// Exports lists the commands that replace the replication rules that push to other registries.
+	Exports []Export `json:"exports,omitempty"`
 	// Collisions describes what Pier already has under Harbor's names.
 	Collisions []string `json:"collisions,omitempty"`
 	// Held names the files with the colliding entries, which `pier apply` skips when it reads the directory.
@@ -122,7 +124,7 @@ func (t *translation) run(ctx context.Context) error {
 
 	var users []user
 	var robots []robot
-	var replications []struct{ Name string }
+	var replications []replicationRule
 	_, allowlistErr := get(ctx, t.client, "/system/CVEAllowlist", &t.allowlist)
 	err := errors.Join(allowlistErr,
 		list(ctx, t.client, "/projects", &t.projects),
@@ -147,7 +149,7 @@ func (t *translation) run(ctx context.Context) error {
 	t.addRobots(&t.global, robots)
 
 	for _, r := range replications {
-		omit(&t.global, "the replication rule %q, because Pier's mirrors select and name images differently", r.Name)
+		t.addReplication(r)
 	}
 	return nil
 }

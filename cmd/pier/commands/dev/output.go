@@ -12,6 +12,7 @@ import (
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/demo"
 	"pier/cmd/pier/node"
+	"pier/internal/shell"
 )
 
 // goRunBinary matches the two places from which `go run` starts a binary: a temporary directory and the build cache.
@@ -46,12 +47,12 @@ func commandHints(n *node.Node, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dataDirFlag := "--data-dir " + shellQuote(dataDir)
+	dataDirFlag := "--data-dir " + shell.Quote(dataDir)
 
 	pier, workDir := selfCommand()
 	lines := []string{"Check the cluster from a second terminal:"}
 	if workDir != "" {
-		lines = append(lines, "  cd "+shellQuote(workDir))
+		lines = append(lines, "  cd "+shell.Quote(workDir))
 	}
 
 	if n.RequiresAuthentication() {
@@ -82,7 +83,7 @@ func selfCommand() (command, workDir string) {
 		return "go run ./cmd/pier", workDir
 	}
 
-	return shellQuote(binary), ""
+	return shell.Quote(binary), ""
 }
 
 // isPierInPath reports whether typing `pier` starts the given binary, rather than nothing or another version.
@@ -127,12 +128,4 @@ func demoInvitation(url, password string) string {
 		"  " + demo.ShopOwner + "  the owner of the shop team\n" +
 		"  " + demo.PaymentsOwner + "    the owner of the payments team\n" +
 		"  " + demo.Developer + "  a developer who can only pull"
-}
-
-// shellQuote quotes a path if necessary, so that a shell reads it as a single word.
-func shellQuote(path string) string {
-	if !strings.ContainsAny(path, " \t\n!\"#$&'()*;<>?[\\]`{|}~") {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }

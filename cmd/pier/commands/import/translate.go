@@ -73,4 +73,7 @@ func printTranslation(w io.Writer, s harbor.Summary, dir string) {
 		fmt.Fprintf(w, "  - allow the host %s for teams, or delete the webhook %s\n", s.WebhookHosts[name], name)
 	}
 	fmt.Fprintf(w, "  - run `pier apply -f %s` if the final import is done; otherwise, translate again after it\n", dir)
+	for _, export := range s.Exports {
+		fmt.Fprintf(w, "  - replace the replication rule %q; in %s, run `%s`\n", export.Rule, dir, export.Command)
+	}
 }
