@@ -203,6 +203,10 @@ test-day: ## check that a day of elections, restarts and careless clients raises
 test-ldap: ## log in through Debian's slapd and Samba, as root
 	$(E2E_TEST) -timeout 5m ./test/e2e/ldap
 
+.PHONY: test-replication
+test-replication: tool-registry ## push to Distribution and to a second Pier with `pier export`, also while processes are killed
+	$(E2E_TEST) -timeout 15m ./test/e2e/replication $(ARGS)
+
 .PHONY: test-s3
 test-s3: ## keep backups and layers in a real Ceph gateway, as root; needs Debian's ceph-mon, ceph-osd and radosgw
 	$(E2E_TEST) -timeout 15m ./test/e2e/s3
@@ -268,6 +272,10 @@ bench-teams: build ## measure how much a team at every limit slows down another;
 .PHONY: bench-bucket
 bench-bucket: tool-registry tool-crane ## compare layers in Ceph with distribution's S3 driver, and store 100,000 objects
 	go test -tags e2e -p 1 -v -timeout 30m -run '^$$' -bench . -benchtime 1x ./test/e2e/s3 ./test/integration/recovery
+
+.PHONY: bench-export
+bench-export: tool-registry ## compare `pier export URL` with `skopeo sync`, and measure its memory for a layer of 2 GB
+	go test -tags e2e -timeout 30m -run '^$$' -bench . -benchtime 3x ./test/e2e/replication
 
 .PHONY: bench-large
 bench-large: build ## show how costs grow from 15,000 to 150,000 images; ARGS takes the flags of test/bench/large

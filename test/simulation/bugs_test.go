@@ -21,6 +21,9 @@ var bugs = []bug{
 	{"push-does-not-wait-for-replicas", []edit{
 		{"images/manifests_push.go", "m.sync.Ensure(copying, blobs)", "m.sync.Ensure(copying, nil)"},
 	}},
+	{"export-trusts-an-outdated-node", []edit{
+		{"api/client/client.go", "strict.refusesStale = true", ""},
+	}},
 	{"abandoned-request-is-proposed", []edit{
 		{"cluster/propose_late.go", "if !late.HasChecks(ctx) {", "if true {"},
 	}},

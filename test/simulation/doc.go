@@ -36,6 +36,7 @@
 //     act outside it.
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
 //   - The webhook announces each new finding in an acknowledged report, and none that is on the allowlist.
+//   - An export to another registry delivers no outdated image, and is complete if it says so.
 //   - A scanner's report replaces its last one, and survives on a mirrored image. No fault lets a scanner move a tag.
 //   - While one node hangs, or loses its port, a link or its disk, requests to the other nodes succeed within seconds.
 //   - A push outlives the node that has its upload, and crosses a broken link. No detour hides a partition.
@@ -76,6 +77,6 @@
 //   - test/TESTING.md lists the settings that are shrunk. No certificate, unfinished upload or removed file expires, no
 //     backup renews its hold, and all backups are from the same day.
 //   - The registry is small. No sweep or retention run needs a second batch, and no compaction starts by itself.
-//   - Nothing uses the web UI, the command line, TLS for clients, identity providers, imports, exports, S3
+//   - Nothing uses the web UI, the command line, TLS for clients, identity providers, imports, bundles, S3
 //     or encrypted backups, and no client floods a node.
 package simulation

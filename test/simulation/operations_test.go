@@ -72,6 +72,10 @@ var operations = []operation{
 	{"quarantine", 1, pullThroughQuarantine},
 	{"scan-mirrored", 2, scanMirroredImage},
 
+	// The following operations are defined in replication_test.go.
+	{"export", 3, exportToRegistry},
+	{"export-follow", 1, followToRegistry},
+
 	// The following operations are defined in faults_test.go.
 	{"crash", 3, crashNode},
 	{"power-cut", 1, cutPower},
