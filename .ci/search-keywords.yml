@@ -37,7 +37,7 @@ guides/release-gate: block prevent vulnerable critical cve severity gate allowli
 guides/replication: replication second site datacenter region geo standby disaster sync leave leaving away vendor push export ecr customer
 guides/retention: policy delete old tag automatically cleanup clean prune expire keep last lifecycle
 guides/scanning: scan scanner trivy grype cve vulnerabilities sbom vex false positive
-guides/signatures: cosign sigstore signature signing verify verification unsigned enforce
+guides/signatures: cosign sigstore signature signing verify verification unsigned enforce rsa
 guides/single-sign-on: sso oidc active directory login group mapping authentication
 guides/teams: namespace project owner tenant tenancy permission
 guides/upstream-registries: ecr gcr ghcr quay outbound corporate http https_proxy proxy

@@ -192,22 +192,27 @@ func (c *check) signersOf(
 	var (
 		signatures        []signature.Signature
 		wasRead, complete bool
-		readErr           error
+		firstErr          error
 	)
 
-	cached := func(generation uint64, compute func() bool) bool {
+	cached := func(generation uint64, compute func() (bool, error)) bool {
 		key := resultKey{manifest: manifest, subject: subject, generation: generation}
 		if result, ok := c.results.Get(key); ok {
 			return result
 		}
 
 		if !wasRead {
-			signatures, complete, readErr = c.readSignatures(ctx, manifest, subject)
+			signatures, complete, firstErr = c.readSignatures(ctx, manifest, subject)
 			wasRead = true
 		}
 
+		result, err := compute()
+		if err != nil {
+			firstErr = cmp.Or(firstErr, err)
+			return false
+		}
+
 		// A negative result is final only if all signatures could be read.
-		result := compute()
 		if result || complete {
 			c.results.Add(key, result)
 		}
@@ -215,32 +220,41 @@ func (c *check) signersOf(
 	}
 
 	const anySigner = 0
-	if !cached(anySigner, func() bool { return len(signatures) > 0 }) {
-		return nil, false, readErr
+	if !cached(anySigner, func() (bool, error) { return len(signatures) > 0, nil }) {
+		return nil, false, firstErr
 	}
 
 	for _, signer := range signers {
-		hasSigned := cached(signer.Generation, func() bool { return isSignedBy(signer, signatures) })
+		hasSigned := cached(signer.Generation, func() (bool, error) { return c.isSignedBy(signer, signatures) })
 		if hasSigned {
 			names = append(names, signer.Name)
 		}
 	}
-	return names, true, readErr
+	return names, true, firstErr
 }
 
-// isSignedBy reports whether any of the signatures was made with one of the signer's keys.
-func isSignedBy(signer fsm.Document, signatures []signature.Signature) bool {
+// isSignedBy reports whether any of the signatures was made with one of the signer's keys. It fails only if the budget
+// of the inspection doesn't pay for all verifications.
+func (c *check) isSignedBy(signer fsm.Document, signatures []signature.Signature) (bool, error) {
 	keys, err := signature.ParseKeys(string(signer.Body))
 	if err != nil {
-		return false
+		return false, nil
 	}
 
-	for _, key := range keys {
-		if slices.ContainsFunc(signatures, key.Verifies) {
-			return true
+	for _, candidate := range signatures {
+		for _, key := range keys {
+			if key.IsCostly(candidate) {
+				if err := c.inspection.ChargeRSA(); err != nil {
+					return false, err
+				}
+			}
+
+			if key.Verifies(candidate) {
+				return true, nil
+			}
 		}
 	}
-	return false
+	return false, nil
 }
 
 // readManifest returns a decoded manifest and its media type. It returns inspect.ErrUnreadable if the manifest doesn't

@@ -41,6 +41,8 @@ const (
 	minBlobCost = 512 << 10
 	// recordRatio is how many times cheaper it is to decode the state's record of a manifest than the manifest itself.
 	recordRatio = 8
+	// rsaCost is the price of verifying one signature with one RSA key. The whole budget pays for about a second of that.
+	rsaCost = 64 << 10
 )
 
 // ErrBudget means that an inspection has read as much as it may.
@@ -168,7 +170,16 @@ func (b *budget) ChargeManifest(size int64) error {
 
 // ChargeBlob is like ChargeManifest, but for a blob.
 func (b *budget) ChargeBlob(size int64) error {
-	b.blobBytes += max(size, minBlobCost)
+	return b.chargeBlobBytes(max(size, minBlobCost))
+}
+
+// ChargeRSA is like ChargeBlob, but pays for verifying one signature with one RSA key.
+func (b *budget) ChargeRSA() error {
+	return b.chargeBlobBytes(rsaCost)
+}
+
+func (b *budget) chargeBlobBytes(size int64) error {
+	b.blobBytes += size
 	if err := b.Err(); err != nil {
 		return err
 	}

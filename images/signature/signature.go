@@ -29,8 +29,8 @@ const (
 	// maxElements limits how many signatures and subjects are read from a bundle; cosign writes one of each. The
 	// lists are decoded into fixed-size arrays, so that encoding/json discards any further elements.
 	maxElements = 4
-	// maxValue is the length of the longest signature for P-256, in bytes.
-	maxValue = 72
+	// maxValue is the length of the longest signature that a Key can verify, in bytes.
+	maxValue = maxRSABits / 8
 )
 
 // ArtifactTypes lists the artifact types of the referrers that may hold signatures.
@@ -39,7 +39,7 @@ var ArtifactTypes = []string{BundleType, ReferrerType}
 // Signature is an image signature that hasn't been verified yet. Use Key.Verifies to find out which key made it.
 type Signature struct {
 	hash  [sha256.Size]byte // the hash of the signed payload
-	value []byte            // the ECDSA signature in ASN.1 encoding
+	value []byte            // an ECDSA signature in ASN.1 encoding, or an RSA signature
 }
 
 // Read extracts the signatures for an image from a layer, which may be a "simple signing" payload or a Sigstore bundle.

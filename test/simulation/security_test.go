@@ -228,7 +228,7 @@ func requireSignatures(s *simulation) bool {
 		}
 	}
 
-	tester, key := s.newName("tester"), cosign.NewKey()
+	tester, key := s.newName("tester"), s.newSigningKey(via)
 	mustCall(s, client.AddSigner, client.Signer{Name: tester, Keys: []string{key.Public()}})
 	policy := client.Policy{Pattern: repo, Signers: []string{"vendor", tester}, SignedTags: []string{"stable"}}
 	mustCall(s, client.SetPolicy, policy)
@@ -267,6 +267,15 @@ func requireSignatures(s *simulation) bool {
 	s.sleep(propagationTime)
 	checkBlocked(signed, "the signer's key was replaced")
 	return true
+}
+
+// newSigningKey returns an ECDSA key or an RSA key. The cluster accepts the latter only after its finalization.
+func (s *simulation) newSigningKey(via *node) cosign.Key {
+	newKey := pick(s, []func() cosign.Key{cosign.NewKey, cosign.NewRSAKey})
+	if via.State().Level() < 5 {
+		return cosign.NewKey()
+	}
+	return newKey()
 }
 
 // collectBesideRelease gives one platform of a signed image a tag, deletes the image's own tag, and collects the

@@ -143,7 +143,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 		return nil, err
 	}
 
-	signers := p.signers()
+	signers := p.signers(ctx)
 	p.forecastDroppedKeys(ctx, signers.put)
 	policies := p.policies(ctx)
 	allowlist := p.allowlist()

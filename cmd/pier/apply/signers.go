@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -11,6 +12,7 @@ import (
 
 	"pier/api/client"
 	"pier/images"
+	"pier/internal/model"
 )
 
 func (p *planner) signerName(s client.Signer) string {
@@ -18,7 +20,7 @@ func (p *planner) signerName(s client.Signer) string {
 }
 
 // signers plans the changes to signers. It refuses to prune a signer that a policy will still require.
-func (p *planner) signers() changes {
+func (p *planner) signers(ctx context.Context) changes {
 	policies := remaining(p, p.file.Policies, p.current.Policies, policyPattern)
 
 	return section[client.Signer]{
@@ -27,7 +29,9 @@ func (p *planner) signers() changes {
 		have:  p.current.Signers,
 		limit: p.limitFor(images.MaxSigners, images.MaxPerTeam),
 		name:  p.signerName,
-		put:   p.putSigner,
+		put: func(c *Change, old *client.Signer, s client.Signer) error {
+			return p.putSigner(ctx, c, old, s)
+		},
 		remove: func(c *Change, s client.Signer) error {
 			for _, policy := range p.current.others.Policies {
 				if slices.Contains(policy.Signers, s.Name) {
@@ -81,7 +85,7 @@ func (p *planner) usableSigners() map[string]client.Signer {
 }
 
 // putSigner plans the creation of a signer, or the replacement of its keys if old isn't nil.
-func (p *planner) putSigner(c *Change, old *client.Signer, s client.Signer) error {
+func (p *planner) putSigner(ctx context.Context, c *Change, old *client.Signer, s client.Signer) error {
 	signer, err := images.ParseSigner(p.signerName(s), s.Keys)
 	if err != nil {
 		return err
@@ -89,6 +93,14 @@ func (p *planner) putSigner(c *Change, old *client.Signer, s client.Signer) erro
 	if signer.Namespace() != p.Namespace {
 		return fmt.Errorf("the signer belongs in the file of the namespace %s; give a name without a slash",
 			signer.Namespace())
+	}
+
+	// The cluster's own refusal would come too late, because an interim step has removed the old keys by then.
+	if signer.HasRSAKey {
+		p.readWebhookDefaults(ctx)
+		if p.isBelowLevel5() {
+			return model.ErrNotFinalized
+		}
 	}
 
 	s.Name = signer.Name

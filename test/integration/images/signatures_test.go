@@ -95,10 +95,12 @@ func (f signing) wantBodyContains(a apitest.Answer, text string) {
 	}
 }
 
+var signatureFormats = map[string]func(cosign.Key, digest.Digest) cosign.Artifact{
+	"referrer": cosign.Key.Sign, "tag": cosign.Key.SignWithTag, "referrer of cosign 2": cosign.Key.SignWithReferrer,
+}
+
 func TestOnlySignedImagesArePulled(t *testing.T) {
-	for name, sign := range map[string]func(cosign.Key, digest.Digest) cosign.Artifact{
-		"referrer": cosign.Key.Sign, "tag": cosign.Key.SignWithTag, "referrer of cosign 2": cosign.Key.SignWithReferrer,
-	} {
+	for name, sign := range signatureFormats {
 		t.Run(name, func(t *testing.T) {
 			withSigner(t, 2, func(f signing) {
 				d := f.push(apitest.Runnable("1"))

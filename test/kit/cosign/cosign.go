@@ -1,9 +1,11 @@
 package cosign
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/rsa"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
@@ -18,24 +20,30 @@ import (
 
 const bundleType = "application/vnd.dev.sigstore.bundle.v0.3+json"
 
-// Key is an ECDSA P-256 signing key. Its methods return no errors, because they can't fail with a key from NewKey.
-type Key struct{ private *ecdsa.PrivateKey }
+// Key is a signing key. Its methods return no errors, because they can't fail with a key from NewKey or NewRSAKey.
+type Key struct{ private crypto.Signer }
 
-// NewKey returns a random key.
+// NewKey returns a random ECDSA P-256 key.
 func NewKey() Key {
 	private, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	return Key{private}
 }
 
+// NewRSAKey returns a random RSA key of 2,048 bits. That takes tens of milliseconds, so reuse the key where possible.
+func NewRSAKey() Key {
+	private, _ := rsa.GenerateKey(rand.Reader, 2048)
+	return Key{private}
+}
+
 // Public returns the PEM-encoded public key, as cosign writes it to cosign.pub.
 func (k Key) Public() string {
-	der, _ := x509.MarshalPKIXPublicKey(&k.private.PublicKey)
+	der, _ := x509.MarshalPKIXPublicKey(k.private.Public())
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}))
 }
 
 func (k Key) sign(data []byte) string {
 	sum := sha256.Sum256(data)
-	value, _ := ecdsa.SignASN1(rand.Reader, k.private, sum[:])
+	value, _ := k.private.Sign(rand.Reader, sum[:], crypto.SHA256)
 	return base64.StdEncoding.EncodeToString(value)
 }
 

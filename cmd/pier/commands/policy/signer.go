@@ -88,7 +88,8 @@ func signerIn(namespace, name string) string {
 func newSignerPut(
 	s *cli.Session, call client.Call[client.Signer, client.Signer], verb string, cmd *cobra.Command,
 ) *cobra.Command {
-	files := cmd.Flags().StringArray("key", nil, "file with a public key (PEM, ECDSA P-256); repeatable, up to 10 keys")
+	files := cmd.Flags().StringArray("key", nil,
+		"file with a public key (PEM; ECDSA P-256 or RSA); repeatable, up to 10 keys")
 	namespace := cmd.Flags().String("namespace", "", signerNamespaceHelp)
 
 	cmd.Args = cobra.ExactArgs(1)

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 )
 
@@ -59,6 +60,52 @@ func TestOnlySignedImagesArePulled(t *testing.T) {
 		must(cluster.run("cosign", "verify", "--key", filepath.Join(ci.home, signer+".pub"), "--insecure-ignore-tlog",
 			fmt.Sprint("--new-bundle-format=", bundle), node[1]+"/"+image))
 		wantOutput(t, must(runOn("node3", "pier", "image", "verify", image)), "is signed by "+signer)
+	}
+}
+
+// The test follows "Use an RSA key" in docs/guides/signatures.md, for each size of key and each format of cosign.
+func TestImagesSignedWithRSAKeysArePulled(t *testing.T) {
+	if !inLAN(t) {
+		return
+	}
+
+	startNodes(t)
+	must, node := must(t), names()
+	for _, user := range []string{"root", "kubelet"} {
+		must(attempt(home("node1"), nil, passwordOf(user)+"\n", "pier", "user", "add", user, "--password-stdin"))
+	}
+	must(runOn("node1", "pier", "access", "grant", "kubelet", "pull", "prod/**"))
+	trustNodes(t)
+
+	ci, puller := newKit(t).withClusterCA(), newKit(t).withClusterCA()
+	ci.env = append(ci.env, "COSIGN_PASSWORD=")
+	must(craneClient{ci}.login(node[0], "root", passwordOf("root")))
+	must(craneClient{puller}.login(node[1], "kubelet", passwordOf("kubelet")))
+
+	for _, bits := range []string{"2048", "3072", "4096"} {
+		signer := "rsa" + bits
+		must(ci.run("openssl", "genrsa", "-out", signer+".pem", bits))
+		must(ci.run("cosign", "import-key-pair", "--key", signer+".pem", "--output-key-prefix", signer))
+		must(runOn("node1", "pier", "policy", "signer", "add", signer, "--key", filepath.Join(ci.home, signer+".pub")))
+		must(runOn("node1", "pier", "policy", "set", "prod/"+signer+"/**", "--signers", signer, "--yes"))
+
+		for format, isBundle := range map[string]bool{"tag": false, "bundle": true} {
+			repo := "prod/" + signer + "/" + format
+			must(ci.run("crane", "push", ci.layout, node[0]+"/"+repo+":signed"))
+			must(ci.run("crane", "mutate", node[0]+"/"+repo+":signed", "--label=a=b", "-t", node[0]+"/"+repo+":unsigned"))
+			must(ci.run("cosign", "sign", "--key", signer+".key", "--yes", "--tlog-upload=false",
+				"--use-signing-config=false", fmt.Sprint("--new-bundle-format=", isBundle), node[0]+"/"+repo+":signed"))
+
+			hasSignatureTag := strings.Contains(must(ci.run("crane", "ls", node[0]+"/"+repo)), ".sig")
+			if hasSignatureTag == isBundle {
+				t.Errorf("%s has a signature under a tag = %t, want %t", repo, hasSignatureTag, !isBundle)
+			}
+
+			must(puller.run("crane", "pull", node[1]+"/"+repo+":signed", "image.tar"))
+			wantOutput(t, must(runOn("node3", "pier", "image", "verify", repo+":signed")), "is signed by "+signer)
+			refusedWith(t, puller.env, "crane, unsigned image", repo+":unsigned is not signed by "+signer,
+				"crane", "pull", node[1]+"/"+repo+":unsigned", filepath.Join(puller.home, "image.tar"))
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ user root
 log_in root
 push prod/api:{1.4,debug}
 export COSIGN_PASSWORD=
+openssl genrsa -out company.pem 2048
 instead_of_grype() { true; }
 #> before pier policy signer add checked
 for name in old new; do cosign generate-key-pair --output-key-prefix $name; done
