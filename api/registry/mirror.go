@@ -60,6 +60,9 @@ func (h *Registry) resolveName(w http.ResponseWriter, r *http.Request, rt route)
 
 	// Let the ping of /v2/ succeed for any host. Clients show the user why an image is missing, but not why a ping failed.
 	if rt.repo == "" {
+		if prefix, ok := upstreams.PrefixOf(ns); isMirrored && ok {
+			w.Header().Set(model.HeaderMirrorPrefix, cmp.Or(prefix, "/"))
+		}
 		return rt, nil
 	}
 

@@ -341,3 +341,15 @@ func (all Upstreams) expandShortName(name oci.Repo) oci.Repo {
 func (all Upstreams) Mirrors(ns string) bool {
 	return ns != "" && all.hasHost(all.canonicalHost(ns))
 }
+
+// PrefixOf returns the prefix below which Resolve puts the repositories of the registry with the host ns. The prefix is
+// empty if they keep their names. PrefixOf reports false unless an upstream serves the whole registry. It ignores
+// upstreams such as hq.lan/team, whose paths may be confidential.
+func (all Upstreams) PrefixOf(ns string) (string, bool) {
+	ns = all.canonicalHost(ns)
+	if u, ok := all.Named(ns); ok {
+		return u.As, true
+	}
+
+	return ns, slices.ContainsFunc(all, func(u Upstream) bool { return u.As == ns })
+}

@@ -32,6 +32,11 @@ const HeaderCopy = "Pier-Copy"
 // HeaderDirect asks a node to send a blob itself instead of redirecting to the bucket. Its value is "true".
 const HeaderDirect = "Pier-Direct"
 
+// HeaderMirrorPrefix is in the response to a ping of /v2/ that names a mirrored registry. It holds the prefix below
+// which Pier stores that registry's repositories, or "/" if they keep their names. `pier setup` has no credentials, and
+// learns the prefix this way.
+const HeaderMirrorPrefix = "Pier-Mirror-Prefix"
+
 // CheckAgent is the User-Agent header of `pier doctor --image`.
 const CheckAgent = "pier-doctor"
 

@@ -155,6 +155,7 @@ var arrows = map[string][]string{
 	"cmd/pier/commands/serve": {
 		"api/client", "cmd/pier/cli", "cmd/pier/config", "cmd/pier/datadir", "cmd/pier/node",
 	},
+	"cmd/pier/commands/setup":  {"api/client", "cmd/pier/cli", "images/remote"},
 	"cmd/pier/commands/status": {"cmd/pier/cli", "cmd/pier/commands/cluster"},
 	"cmd/pier/commands/storage": {
 		"api/client", "cmd/pier/cli", "cmd/pier/commands/repo", "cmd/pier/commands/trash", "cmd/pier/doctor",

@@ -5,11 +5,13 @@ import (
 	"io"
 	"net"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
 
 	"pier/cmd/pier/cli"
+	"pier/images/remote"
 )
 
 const fileHeader = "# Written by `pier setup`. `pier setup --undo` removes this file, unless you edit it.\n"
@@ -26,6 +28,8 @@ const (
 // mirrorConfig generates the configuration that makes container tools pull from other registries through Pier.
 type mirrorConfig struct {
 	registries []string
+	// prefixes holds the prefixes that the nodes have named; see mirrorReport.
+	prefixes map[string]string
 	// nodes lists the nodes in the order in which clients try them.
 	nodes []endpoint
 	// noFallback keeps clients from contacting the registries themselves.
@@ -146,7 +150,7 @@ func (m mirrorConfig) tableSettings(registry string) []byte {
 	}
 
 	for _, n := range m.nodes {
-		b = fmt.Appendf(b, "\n[[registry.mirror]]\nlocation = %q\n", n.address+"/"+pathName(registry))
+		b = fmt.Appendf(b, "\n[[registry.mirror]]\nlocation = %q\n", path.Join(n.address, m.prefixOf(registry)))
 		if n.plain {
 			b = append(b, "insecure = true\n"...)
 		}
@@ -154,9 +158,13 @@ func (m mirrorConfig) tableSettings(registry string) []byte {
 	return b
 }
 
-// pathName turns a registry's host and port into a segment of a repository name, which can't contain a colon.
-func pathName(registry string) string {
-	return strings.ReplaceAll(registry, ":", "-")
+// prefixOf returns the prefix of a registry's repositories in Pier. Podman needs it, because it doesn't tell a mirror
+// which registry it means. If no node has named the prefix, prefixOf assumes the default.
+func (m mirrorConfig) prefixOf(registry string) string {
+	if prefix, ok := m.prefixes[registry]; ok {
+		return prefix
+	}
+	return remote.Name(registry).LocalPrefix()
 }
 
 // registriesYAML returns the registries.yaml file for k3s.

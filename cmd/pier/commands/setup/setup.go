@@ -159,8 +159,12 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 
+	registries := slices.Compact(slices.Sorted(slices.Values(o.mirrors)))
+	report := probeMirrors(cmd.Context(), nodes, registries)
+
 	plan, err := planMirrors(files, mirrorConfig{
-		registries: slices.Compact(slices.Sorted(slices.Values(o.mirrors))),
+		registries: registries,
+		prefixes:   report.prefixes,
 		nodes:      orderFor(o.machineID(), nodes),
 		noFallback: o.noFallback,
 	})
@@ -175,7 +179,7 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	for _, warning := range mirrorWarnings(cmd.Context(), nodes, o.mirrors) {
+	for _, warning := range report.warnings {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
 	}
 
