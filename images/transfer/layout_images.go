@@ -13,6 +13,8 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
+	"pier/images/inspect"
+	"pier/internal/jsonlimit"
 	"pier/internal/oci"
 )
 
@@ -42,6 +44,10 @@ type layoutLister struct {
 
 // addEntries lists the images for the entries of index.json.
 func (l *layoutLister) addEntries(ctx context.Context, entries []indexEntry) error {
+	if whole, ok := l.asOneImage(entries); ok {
+		entries = []indexEntry{whole}
+	}
+
 	var attachments []indexEntry
 	var unnamed []digest.Digest
 	byName := make(map[string][]digest.Digest)
@@ -75,6 +81,57 @@ func (l *layoutLister) addEntries(ctx context.Context, entries []indexEntry) err
 		l.addAttachment(entry, byName[entry.name()])
 	}
 	return ctx.Err()
+}
+
+// asOneImage recognizes an index.json that is itself the index of a multi-platform image, as apko writes it. It makes
+// that file available as a manifest, and returns an entry for it.
+func (l *layoutLister) asOneImage(entries []indexEntry) (indexEntry, bool) {
+	standsAlone := func(e indexEntry) bool { return e.name() != "" || e.kind() != "" }
+	if slices.ContainsFunc(entries, standsAlone) || exists(l, dockerListFile) {
+		return indexEntry{}, false
+	}
+
+	body, _, err := readFile(l, v1.ImageIndexFile, inspect.MaxDecoded)
+	if err != nil {
+		return indexEntry{}, false
+	}
+
+	var list v1.Index
+	if err := jsonlimit.Unmarshal(body, &list, oci.MaxDecodedManifest); err != nil || !hasOneImagePerPlatform(list) {
+		return indexEntry{}, false
+	}
+
+	whole := indexEntry{MediaType: cmp.Or(list.MediaType, v1.MediaTypeImageIndex), Digest: digest.FromBytes(body)}
+	if _, err := oci.ParseManifest(whole.MediaType, body); err != nil {
+		return indexEntry{}, false
+	}
+
+	l.types[whole.Digest] = whole.MediaType
+	l.generated[string(whole.Digest)] = body
+	return whole, true
+}
+
+// hasOneImagePerPlatform reports whether an index lists images for several platforms, each of them once. The index may
+// have nothing else, apart from BuildKit's attestations.
+func hasOneImagePerPlatform(list v1.Index) bool {
+	seen := make(map[[4]string]bool)
+
+	for _, entry := range list.Manifests {
+		platform := entry.Platform
+		if platform == nil || platform.OS == "" || !inspect.IsImageManifest(entry.MediaType) {
+			return false
+		}
+		if platform.OS == "unknown" {
+			continue
+		}
+
+		key := [4]string{platform.OS, platform.OSVersion, platform.Architecture, platform.Variant}
+		if seen[key] {
+			return false
+		}
+		seen[key] = true
+	}
+	return len(seen) > 1
 }
 
 // addAttachment lists a signature, attestation or SBOM under the tag that cosign expects. The layout doesn't record the
@@ -231,7 +288,7 @@ func (l *layoutLister) imagesSavedByID() []dockerImage {
 // index.json if it is saved by its ID.
 func (l *layoutLister) addUnlisted(ctx context.Context, images []dockerImage) {
 	saved := newDockerArchive(l.files)
-	l.generated = saved.manifests
+	saved.manifests = l.generated
 
 	for _, image := range images {
 		if l.reached[image.id()] || ctx.Err() != nil {

@@ -153,7 +153,7 @@ type ociLayout struct {
 	files
 	imageSet
 	types     map[digest.Digest]string // the media type of each manifest in index.json
-	generated map[string][]byte        // manifests for the images that only manifest.json lists, by digest
+	generated map[string][]byte        // by digest, the manifests that have no file among the blobs
 	referrers referrerCache
 }
 
@@ -164,7 +164,12 @@ func readLayout(in files) (*ociLayout, index, error) {
 		return nil, index{}, err
 	}
 
-	layout := &ociLayout{files: in, imageSet: imageSet{}, types: make(map[digest.Digest]string)}
+	layout := &ociLayout{
+		files:     in,
+		imageSet:  imageSet{},
+		types:     make(map[digest.Digest]string),
+		generated: make(map[string][]byte),
+	}
 	for _, entry := range list.Manifests {
 		layout.types[entry.Digest] = entry.MediaType
 	}
@@ -195,11 +200,11 @@ func openLayout(ctx context.Context, in files, fullNames bool) (Opened, error) {
 }
 
 func (l *ociLayout) Manifest(_ context.Context, _, reference string) (string, []byte, error) {
+	d := digest.Digest(reference)
 	if body, ok := l.generated[reference]; ok {
-		return v1.MediaTypeImageManifest, body, nil
+		return cmp.Or(l.types[d], v1.MediaTypeImageManifest), body, nil
 	}
 
-	d := digest.Digest(reference)
 	body, _, err := readFile(l, blobPath("", d), oci.MaxManifest)
 	return l.types[d], body, err
 }

@@ -98,6 +98,40 @@ func TestUnnamedImagesAreImportedUnderTheGivenName(t *testing.T) {
 	})
 }
 
+// apko writes no entry for the index of its image. The index.json of its layout is that index.
+func TestLayoutWithOneImagePerPlatformIsOneImage(t *testing.T) {
+	first, second := image(2020, layer()), image(2021, layer())
+	both := map[string]object{"@1": first, "@2": second}
+
+	layout := func(platforms ...v1.Platform) tree {
+		entries := []v1.Descriptor{first.Descriptor, second.Descriptor}
+		for i := range entries {
+			entries[i].Platform = &platforms[i]
+		}
+		return tree{}.layout("", both).withEntries(entries...)
+	}
+	amd64, arm64 := v1.Platform{OS: "linux", Architecture: "amd64"}, v1.Platform{OS: "linux", Architecture: "arm64"}
+	apko := layout(amd64, arm64)
+
+	inBubble(t, func(t *testing.T, s site) {
+		for repo, source := range map[string]string{"dir": apko.write(t), "tar": writeFile(t, apko.tar(t))} {
+			s.runImport(source, selecting(repo))
+
+			whole := blob(v1.MediaTypeImageIndex, apko["index.json"])
+			whole.isManifest = true
+			s.wantImages(repo, map[string]object{"latest": whole, "@1": first, "@2": second})
+		}
+
+		s.runImport(layout(amd64, amd64).write(t), selecting("same"))
+		s.wantImages("same", both)
+		s.wantTags("same", "")
+
+		s.runImport(layout(amd64, arm64).savedByID(first, second).write(t), selecting("docker"))
+		s.wantImages("docker", both)
+		s.wantTags("docker", "")
+	})
+}
+
 func TestAllNamesOfDockerHubMeanOneRepository(t *testing.T) {
 	app := image(2020, layer())
 	images := map[string]object{}
