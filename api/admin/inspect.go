@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
@@ -82,7 +84,8 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 	display := inspection.ForDisplay()
 
 	manifest := display.Manifest(info.Digest, inspect.MaxShownManifest)
-	image.Kind = string(manifest.Kind())
+	kind := display.Kind(info.Digest, manifest)
+	image.Kind = string(kind)
 	image.Annotations = manifest.Annotations
 
 	attachments, err := inspection.Attachments(info.Digest)
@@ -102,6 +105,10 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 	selected := display.Select(manifest, platform)
 	image.Platform = selected.Platform.Name
 	image.Platforms = inspect.PresentNames(selected.Platforms, math.MaxInt)
+
+	if kind != inspect.KindImage {
+		selected.Manifest = addArtifact(image, display, info.Digest, manifest, selected)
+	}
 
 	ctx, cancel := context.WithTimeout(ctx, platformsTimeout)
 	defer cancel()
@@ -126,6 +133,28 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 	}
 
 	addConfiguration(image, selected.Manifest, config)
+}
+
+// addArtifact adds the type of an artifact, and returns a manifest with the files to list. For an index without
+// platforms, those are the files of all its entries.
+func addArtifact(
+	image *client.Image, display inspect.Display, d digest.Digest, manifest inspect.Manifest, selected inspect.Selection,
+) inspect.Manifest {
+	if selected.Manifest.Config.Digest != "" {
+		image.ArtifactType = cmp.Or(manifest.ArtifactType, selected.Manifest.Type(""))
+		return selected.Manifest
+	}
+
+	artifact := display.Artifact(d, manifest, inspect.MaxShownManifest)
+	image.ArtifactType = artifact.Type
+	if len(artifact.Parts) == 0 || len(manifest.Manifests) == 0 {
+		return inspect.Manifest{}
+	}
+
+	if artifact.IsPartial {
+		image.Omitted = append(image.Omitted, "the artifact has more files than are shown")
+	}
+	return inspect.Manifest{Config: artifact.Parts[0].Config, Layers: artifact.Layers()}
 }
 
 // countFindings converts a summary, without its dismissed findings.
@@ -184,7 +213,13 @@ func addConfiguration(image *client.Image, manifest inspect.Manifest, config ins
 	steps := manifest.Steps(config, max(len(manifest.Layers), pageSize))
 	steps = slices.DeleteFunc(steps, func(step inspect.Step) bool { return step.Layer.Digest == "" })
 	image.Layers = convertAll(steps, func(step inspect.Step) client.ImageLayer {
-		return client.ImageLayer{Digest: step.Layer.Digest.String(), Bytes: step.Layer.Size, Description: step.Instruction}
+		return client.ImageLayer{
+			Digest:      step.Layer.Digest.String(),
+			Bytes:       step.Layer.Size,
+			Description: step.Instruction,
+			Name:        inspect.FilePath(step.Layer),
+			MediaType:   step.Layer.MediaType,
+		}
 	})
 
 	runtime := config.Runtime

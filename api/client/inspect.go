@@ -26,6 +26,9 @@ type Image struct {
 	MediaType string `json:"media_type"`
 	// Kind is `image`, `chart` or `file`.
 	Kind string `json:"kind"`
+	// ArtifactType says what a chart or another artifact contains. It is the manifest's `artifactType`, or else the media
+	// type of its configuration, and is omitted for container images.
+	ArtifactType string `json:"artifact_type,omitempty"`
 	// Tags lists the tags that point at the image.
 	Tags []string `json:"tags"`
 	// Untagged says what keeps an image that has no tag, or when it will be removed. It is omitted unless the caller may
@@ -125,6 +128,10 @@ type ImageLayer struct {
 	Bytes int64 `json:"bytes"`
 	// Description is the instruction that built the layer, or else its file name or media type.
 	Description string `json:"description"`
+	// Name is the name of the file in the layer, with its directories, if the artifact gives one.
+	Name string `json:"name,omitempty"`
+	// MediaType is the media type of the layer.
+	MediaType string `json:"media_type,omitempty"`
 }
 
 // ImageAttachment describes an artifact that is attached to an image.

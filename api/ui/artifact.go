@@ -27,20 +27,12 @@ import (
 // filePath is the prefix of download URLs, which have the form /-/file/REPOSITORY@MANIFEST_DIGEST?layer=INDEX.
 const filePath = "/-/file/"
 
-// artifact lists the files of an artifact, and shows the contents of those that Pier can read, such as scan reports and
-// SBOMs. The argument from is the index of the first finding or package to show.
+// artifact shows the contents of those files of an artifact that Pier can read, such as scan reports and SBOMs. The
+// argument from is the index of the first finding or package to show.
 func (im imageViews) artifact(
 	ctx context.Context, repo oci.Repo, info fsm.ManifestInfo, manifest inspect.Manifest, from int,
 ) *html.Artifact {
 	view := &html.Artifact{Annotations: sortedFacts(manifest.Annotations)}
-	for i, layer := range manifest.Layers[:min(len(manifest.Layers), maxRows)] {
-		view.Files = append(view.Files, html.File{
-			Name:    im.fileName(ctx, repo, manifest.Layers, i),
-			Type:    layer.MediaType,
-			Bytes:   layer.Size,
-			Address: fmt.Sprintf("%s%s@%s?layer=%d", filePath, repo, info.Digest, i),
-		})
-	}
 
 	contents := im.reports.ReadArtifact(ctx, repo, info, manifest)
 	for _, document := range contents.Documents {
@@ -54,8 +46,35 @@ func (im imageViews) artifact(
 	return view
 }
 
-// fileName returns the name under which a layer is listed and downloaded: its title annotation without any directories,
-// or else NAME-VERSION.tgz for a Helm chart, or else its short digest.
+// files lists the first maxRows files of an artifact, and reports whether there may be more.
+func (im imageViews) files(ctx context.Context, repo oci.Repo, artifact inspect.Artifact) ([]html.File, bool) {
+	var files []html.File
+
+	for _, part := range artifact.Parts {
+		for i, layer := range part.Layers {
+			if len(files) == maxRows {
+				return files, true
+			}
+
+			name := apierr.OneLine(inspect.FilePath(layer))
+			if name == "" {
+				name = im.fileName(ctx, repo, part.Layers, i)
+			}
+
+			files = append(files, html.File{
+				Name:     name,
+				Type:     layer.MediaType,
+				Bytes:    layer.Size,
+				Platform: part.Platform,
+				Address:  fmt.Sprintf("%s%s@%s?layer=%d", filePath, repo, part.Digest, i),
+			})
+		}
+	}
+	return files, artifact.IsPartial
+}
+
+// fileName returns the name under which a layer is downloaded: the one that its author has given it, or else
+// NAME-VERSION.tgz for a Helm chart, or else its short digest.
 func (im imageViews) fileName(ctx context.Context, repo oci.Repo, layers []oci.Descriptor, index int) string {
 	layer := layers[index]
 	if name := inspect.FileName(layer); name != "" {

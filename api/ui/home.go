@@ -93,11 +93,12 @@ func (p homePage) findTags(ctx context.Context, s *httpguard.Session, text strin
 
 		ref.Digest = tag.Digest
 		missing, err := p.images.signatures.MissingForPull(ctx, ref)
+		kind, _ := p.images.kind(ctx, ref.Repo, tag.Digest)
 
 		rows = append(rows, html.Tag{
 			Repository: string(ref.Repo),
 			Name:       string(ref.Tag),
-			Kind:       p.images.kind(ctx, ref.Repo, tag.Digest),
+			Kind:       kind,
 			Bytes:      p.images.inspector.SizeForDisplay(ref.Repo, tag.Digest, tag.ImageSize),
 			Pushed:     tag.Pushed,
 			By:         tag.By,

@@ -154,7 +154,7 @@ func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *ht
 	display := inspection.ForDisplay()
 	manifest := display.Manifest(info.Digest, inspect.MaxShownManifest)
 
-	page.Kind = html.Kind(manifest.Kind())
+	page.Kind = html.Kind(display.Kind(info.Digest, manifest))
 	page.IsBuildCache = im.catalog.IsBuildCache(repo, info.Digest)
 	if subject := im.catalog.Subject(s, repo, info.Digest, manifest); subject != "" {
 		page.Subject = im.referenceTo(repo, subject)
@@ -186,10 +186,15 @@ func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *ht
 		offerDismissal(s, page.Reports)
 	default:
 		from, _ := strconv.ParseUint(r.URL.Query().Get("from"), 10, 24)
-		page.Artifact = im.artifact(ctx, repo, info, selected.Manifest, int(from))
+		page.Artifact = im.artifact(ctx, repo, info, manifest, int(from))
+
+		artifact := display.Artifact(info.Digest, manifest, inspect.MaxShownManifest)
+		page.Artifact.Files, page.Artifact.MoreFiles = im.files(ctx, repo, artifact)
+		page.ORASPullsAll = artifact.ORASPullsAll()
+		page.Type = artifact.Type
 	}
 
-	if page.Platform == "" {
+	if page.Platform == "" && page.Type == "" {
 		page.Type = selected.Manifest.Type(info.MediaType)
 	}
 }

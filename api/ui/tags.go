@@ -24,7 +24,6 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 	row := html.Tag{
 		Repository: string(repo),
 		Name:       string(tag.Tag),
-		Kind:       html.KindImage,
 		Digest:     tag.Digest.String(),
 		Bytes:      im.inspector.SizeForDisplay(repo, tag.Digest, tag.ImageSize),
 		Pushed:     tag.Pushed,
@@ -33,8 +32,9 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 		Platforms:  im.inspector.ForDisplay(ctx, repo).PlatformNames(ctx, tag.Digest),
 		Signed:     im.signed(ctx, images.Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}),
 	}
+
+	row.Kind, row.ORASPullsAll = im.kind(ctx, repo, tag.Digest)
 	if len(row.Platforms) == 0 {
-		row.Kind = im.kind(ctx, repo, tag.Digest)
 		row.IsBuildCache = im.catalog.IsBuildCache(repo, tag.Digest)
 	}
 
@@ -52,9 +52,17 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 	return row
 }
 
-// kind returns the kind of content, which selects the icon and the pull command in a row of a list.
-func (im imageViews) kind(ctx context.Context, repo oci.Repo, d digest.Digest) html.Kind {
-	return html.Kind(im.inspector.ForDisplay(ctx, repo).Manifest(d, inspect.MaxListed).Kind())
+// kind returns the kind of content, and whether it is an artifact that `oras pull` downloads completely. The results
+// select the icon and the pull command in a row of a list.
+func (im imageViews) kind(ctx context.Context, repo oci.Repo, d digest.Digest) (html.Kind, bool) {
+	display := im.inspector.ForDisplay(ctx, repo)
+	manifest := display.Manifest(d, inspect.MaxListed)
+
+	kind := display.Kind(d, manifest)
+	if kind != inspect.KindFile {
+		return html.Kind(kind), false
+	}
+	return html.KindFile, display.Artifact(d, manifest, inspect.MaxListed).ORASPullsAll()
 }
 
 // history returns the last n changes of a tag, or nil if there are none. Visitors without the push permission see only

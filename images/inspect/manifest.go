@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -181,11 +180,4 @@ func (e Entry) IsPlatform() bool {
 // configuration, or else mediaType, which is that of the manifest itself.
 func (m Manifest) Type(mediaType string) string {
 	return cmp.Or(m.ArtifactType, m.Config.MediaType, mediaType)
-}
-
-// FileName returns the name that the author of an artifact has given to a layer, without any directories. It returns ""
-// if the layer has no usable title.
-func FileName(layer oci.Descriptor) string {
-	title := strings.ReplaceAll(layer.Annotations[v1.AnnotationTitle], `\`, "/")
-	return strings.Trim(path.Base(title), "./")
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"strings"
 
-	v1 "github.com/opencontainers/image-spec/specs-go/v1"
-
 	"pier/internal/oci"
 )
 
@@ -17,7 +15,7 @@ type Step struct {
 }
 
 // Steps pairs the build history of an image with its layers. If the two don't match, or if the history has more than
-// n steps, it returns up to n layers instead, each with its title or media type in place of the instruction.
+// n steps, it returns up to n layers instead, each with its file name or media type in place of the instruction.
 func (m Manifest) Steps(config Config, n int) []Step {
 	layersInHistory := 0
 	for _, built := range config.History {
@@ -29,8 +27,7 @@ func (m Manifest) Steps(config Config, n int) []Step {
 	var steps []Step
 	if layersInHistory != len(m.Layers) || len(config.History) > n {
 		for _, layer := range m.Layers[:min(len(m.Layers), n)] {
-			title := cmp.Or(layer.Annotations[v1.AnnotationTitle], layer.MediaType)
-			steps = append(steps, Step{Instruction: title, Layer: layer})
+			steps = append(steps, Step{Instruction: cmp.Or(FilePath(layer), layer.MediaType), Layer: layer})
 		}
 		return steps
 	}

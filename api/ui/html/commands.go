@@ -1,22 +1,33 @@
 package html
 
-import "strings"
+import (
+	"regexp"
+	"strings"
+)
+
+// chartVersion matches the tags that Helm takes for a version. It writes the + of a version as _ in a tag.
+var chartVersion = regexp.MustCompile(`^v?\d+(\.\d+){0,2}(-[0-9A-Za-z.-]+)?(_[0-9A-Za-z.-]+)?$`)
 
 // commands returns the commands that a visitor can copy to pull an image, chart or file, starting with the most common
-// one. Except for charts, the list ends with the bare image name. The reference is ":TAG" or "@DIGEST".
-func commands(host string, kind Kind, repository, reference string) []string {
-	name := host + "/" + repository + reference
+// one. Except for charts, the list ends with the bare image name. That is the only entry if no command is known to
+// download all of the content. The reference is ":TAG" or "@DIGEST".
+func commands(host string, tag Tag, reference string) []string {
+	repository := host + "/" + tag.Repository
+	name := repository + reference
 
-	switch kind {
-	case KindChart:
-		chart := "oci://" + name
-		if version, ok := strings.CutPrefix(reference, ":"); ok {
-			chart = "oci://" + host + "/" + repository + " --version " + version
+	switch {
+	case tag.Kind == KindChart:
+		chart := "oci://" + repository + "@" + tag.Digest
+		if version, isTag := strings.CutPrefix(reference, ":"); isTag && chartVersion.MatchString(version) {
+			chart = "oci://" + repository + " --version " + strings.ReplaceAll(version, "_", "+")
 		}
 		return []string{"helm pull " + chart, "helm install my-release " + chart}
 
-	case KindFile:
+	case tag.Kind == KindFile && tag.ORASPullsAll:
 		return []string{"oras pull " + name, name}
+
+	case tag.Kind == KindFile:
+		return []string{name}
 
 	default:
 		return []string{
@@ -30,7 +41,7 @@ func commands(host string, kind Kind, repository, reference string) []string {
 	}
 }
 
-// pullTag returns the most common command for pulling a tag.
+// pullTag returns the most common command for pulling a tag, or else its full name.
 func pullTag(host string, tag Tag) string {
-	return commands(host, tag.Kind, tag.Repository, ":"+tag.Name)[0]
+	return commands(host, tag, ":"+tag.Name)[0]
 }

@@ -103,6 +103,8 @@ type Tag struct {
 	Reports *Reports
 	// IsBuildCache is set for a cache of BuildKit, for which pages offer no pull command.
 	IsBuildCache bool
+	// ORASPullsAll is set for an artifact if `oras pull` downloads all of its files.
+	ORASPullsAll bool
 }
 
 // First is the welcome page for visitors who can't see any repository. It leads to the Connect page.

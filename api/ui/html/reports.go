@@ -106,7 +106,9 @@ type Artifact struct {
 	// Failure is the error message if a document can't be read.
 	Failure string
 
-	Files       []File
+	Files []File
+	// MoreFiles reports that the artifact may have more files than the page lists.
+	MoreFiles   bool
 	Annotations []Fact
 }
 
@@ -114,6 +116,8 @@ type Artifact struct {
 type File struct {
 	Name, Type, Address string
 	Bytes               int64
+	// Platform is set if an index lists the file's manifest for a platform.
+	Platform string
 }
 
 // Find is the page that searches scan reports and SBOMs, like `pier scan find`.

@@ -65,7 +65,10 @@ func reportExamples() []example {
 
 	artifact := func(kind html.Kind, reference, subject, file string, documents ...html.Document) html.Image {
 		return html.Image{
-			Tag:       html.Tag{Repository: "platform/api", Kind: kind, Digest: digestOf("7"), Pushed: ago(day), By: "ci"},
+			Tag: html.Tag{
+				Repository: "platform/api", Kind: kind, Digest: digestOf("7"), Pushed: ago(day), By: "ci",
+				ORASPullsAll: len(documents) > 0,
+			},
 			Reference: reference, Subject: subject, Artifact: &html.Artifact{
 				Documents: documents, Files: []html.File{{Name: file, Type: "application/json", Address: "/", Bytes: mega}},
 				Annotations: []html.Fact{{Name: "org.opencontainers.image.created", Value: "2026-01-02T03:04:05Z"}},
@@ -77,6 +80,7 @@ func reportExamples() []example {
 		{"scanned-tags", html.Tags{Name: "platform/api", Count: 5, Tags: rows}, nil},
 		{"scanned-image", scanned, nil},
 		{"report", artifact(html.KindFile, "@"+digestOf("7"), ":2.14.0", "report.cdx.json", *scan, *built), nil},
+		{"model", artifact(html.KindFile, ":v3", "", "text_encoder/model.safetensors"), nil},
 		{"chart", artifact(html.KindChart, ":1.2.3", "", "api-1.2.3.tgz", html.Document{Chart: &html.Chart{
 			Description: "The public API of the shop", AppVersion: "2.14.0", Values: "replicas: 2\nimage:\n  tag: 2.14.0\n",
 			Readme: "# API\n\nSet `replicas` to 2 or more, so that an upgrade of a node doesn't interrupt any order.\n",

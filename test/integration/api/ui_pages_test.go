@@ -85,7 +85,7 @@ func TestPagesListSearchAndDescribeImages(t *testing.T) {
 		f.PushConfigured("files/model", "3", "application/x.model", "{}", "x")
 
 		f.See(n, "/", 200, "", `href="/team/app"`, `href="/team/app:1.1"`, "arm64", `href="/-/r/v2/taken"`, "6 tags",
-			"helm pull oci://"+host+"/charts/web --version 1.2.3", "oras pull "+host+"/files/model:3")
+			"helm pull oci://"+host+"/charts/web --version 1.2.3", `data-copy="`+host+"/files/model:3")
 		f.See(n, "/?q=app", 200, "", `<mark>app</mark>`, "!taken")
 		f.See(n, "/?q=1.1", 200, "", `<span class="soft">team/<wbr>app<wbr>:</span><mark>1.1</mark>`, "!1.0")
 		f.See(n, "/?q=APP", 200, "", `<mark>app</mark>`)

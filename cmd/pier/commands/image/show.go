@@ -59,6 +59,7 @@ func printImage(w io.Writer, img client.Image) {
 	cli.PrintProperty(w, "Tags", cli.NamesOrNone(img.Tags))
 	printOutlook(w, img.Untagged)
 	cli.PrintProperty(w, "Type", img.Kind+" ("+img.MediaType+")")
+	cli.PrintProperty(w, "Artifact type", img.ArtifactType)
 	cli.PrintProperty(w, "Size", cli.FormatSize(img.Bytes))
 	cli.PrintProperty(w, "Stored", cli.FormatTime(img.Stored)+" by "+cli.UserName(img.By))
 	cli.PrintProperty(w, "Annotations", sortedPairs(img.Annotations)...)
