@@ -88,6 +88,8 @@ type Verdict struct {
 	Signers []string
 	// UnknownKey reports that there is a signature whose key belongs to no known signer.
 	UnknownKey bool
+	// NotVerified reports that the only signatures are those of Notation, which Pier can't verify.
+	NotVerified bool
 }
 
 // Missing returns the signers that the rule requires but that haven't signed the manifest.

@@ -24,6 +24,10 @@ type signatureSearch struct {
 	// isExcluded, unless it is nil, selects the indexes whose signatures don't count.
 	isExcluded func(fsm.Parent) bool
 
+	// seeksNotation makes the search look for Notation's signatures too. They never count, so only reports need that.
+	seeksNotation bool
+	hasNotation   bool
+
 	verdict  Verdict
 	borrowed []borrowing
 	firstErr error
@@ -35,7 +39,7 @@ type signatureSearch struct {
 func (c *check) verify(ctx context.Context, d digest.Digest, signers []fsm.Document, stopEarly bool) (Verdict, error) {
 	defer c.endTurn()
 
-	s := &signatureSearch{check: c, manifest: d, signers: signers, stopEarly: stopEarly}
+	s := &signatureSearch{check: c, manifest: d, signers: signers, stopEarly: stopEarly, seeksNotation: !stopEarly}
 	s.examineRemembered(ctx)
 	s.examine(ctx, d)
 	s.examineIndexes(ctx)
@@ -43,6 +47,8 @@ func (c *check) verify(ctx context.Context, d digest.Digest, signers []fsm.Docum
 	if s.isDone() {
 		return s.verdict, nil
 	}
+
+	s.verdict.NotVerified = s.hasNotation && !s.hasCosignSignature()
 	return s.verdict, ignoreBudget(s.firstErr)
 }
 
@@ -56,6 +62,10 @@ func (s *signatureSearch) hasAllSigners() bool {
 		return s.verdict.UnknownKey
 	}
 	return len(s.verdict.Signers) == len(s.signers)
+}
+
+func (s *signatureSearch) hasCosignSignature() bool {
+	return len(s.verdict.Signers) > 0 || s.verdict.UnknownKey
 }
 
 func (s *signatureSearch) noteError(err error) {
@@ -124,6 +134,20 @@ func (s *signatureSearch) examine(ctx context.Context, subject digest.Digest) {
 	for _, artifactType := range signature.ArtifactTypes {
 		s.noteError(s.examineReferrers(ctx, subject, artifactType))
 	}
+
+	if s.seeksNotation && !s.hasNotation && !s.hasCosignSignature() {
+		s.noteError(s.examineNotation(subject))
+	}
+}
+
+// examineNotation notes whether a subject has a signature of Notation.
+func (s *signatureSearch) examineNotation(subject digest.Digest) error {
+	query := fsm.ReferrerQuery{ArtifactType: signature.NotationType}
+
+	return s.inspection.Referrers(subject, query, func(oci.Descriptor) bool {
+		s.hasNotation = true
+		return false
+	})
 }
 
 // examineReferrers reads a subject's referrers of one artifact type, leaving out attestations.

@@ -152,10 +152,11 @@ func (ss signers) verify(
 
 func clientVerification(d digest.Digest, verdict images.Verdict, rule fsm.SignerRule) client.Verification {
 	return client.Verification{
-		Digest:     d.String(),
-		Signers:    toStrings(verdict.Signers),
-		UnknownKey: verdict.UnknownKey,
-		Missing:    verdict.Missing(rule),
-		Policy:     rule.Pattern,
+		Digest:      d.String(),
+		Signers:     toStrings(verdict.Signers),
+		UnknownKey:  verdict.UnknownKey,
+		NotVerified: verdict.NotVerified,
+		Missing:     verdict.Missing(rule),
+		Policy:      rule.Pattern,
 	}
 }

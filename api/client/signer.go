@@ -39,6 +39,8 @@ type Verification struct {
 	Signers []string `json:"signers"`
 	// UnknownKey is true if the image has a signature that matches no signer's keys.
 	UnknownKey bool `json:"unknown_key,omitempty"`
+	// NotVerified is true if the image's only signatures are those of Notation, which Pier can't verify.
+	NotVerified bool `json:"not_verified,omitempty"`
 	// Missing names the signers that a policy requires, but that haven't signed the image.
 	Missing []string `json:"missing,omitempty"`
 	// Policy is the pattern of the policy that requires signatures, if there is one.

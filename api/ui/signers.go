@@ -52,9 +52,10 @@ func (im imageViews) signed(ctx context.Context, image images.Reference) html.Si
 	verdict, err := im.signatures.Verify(ctx, image.Repo, image.Digest)
 
 	return html.Signed{
-		Signers:    verdict.Signers,
-		UnknownKey: verdict.UnknownKey,
-		Missing:    missing,
-		Unread:     policyErr != nil || err != nil,
+		Signers:     verdict.Signers,
+		UnknownKey:  verdict.UnknownKey,
+		NotVerified: verdict.NotVerified,
+		Missing:     missing,
+		Unread:      policyErr != nil || err != nil,
 	}
 }

@@ -19,6 +19,8 @@ const (
 	BundleType = "application/vnd.dev.sigstore.bundle.v0.3+json"
 	// ReferrerType is the artifact type of the signatures that cosign 2 makes with --registry-referrers-mode=oci-1-1.
 	ReferrerType = "application/vnd.dev.cosign.artifact.sig.v1+json"
+	// NotationType is the artifact type of Notation's signatures, which this package can't verify.
+	NotationType = "application/vnd.cncf.notary.signature"
 
 	valueAnnotation     = "dev.cosignproject.cosign/signature"
 	predicateAnnotation = "dev.sigstore.bundle.predicateType"

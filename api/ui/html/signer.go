@@ -8,6 +8,8 @@ type Signed struct {
 	Signers []string
 	// UnknownKey reports that the image has a signature that matches none of the configured signers.
 	UnknownKey bool
+	// NotVerified reports that the image's only signatures are those of Notation, which Pier can't verify.
+	NotVerified bool
 	// Unread reports that a signature couldn't be read in time.
 	Unread bool
 	// Missing names the signers whose missing signatures make a policy block the image.
@@ -25,5 +27,9 @@ type Signers struct {
 func (Signers) page() string { return "signers" }
 
 func signedOf(verification client.Verification) Signed {
-	return Signed{Signers: verification.Signers, UnknownKey: verification.UnknownKey}
+	return Signed{
+		Signers:     verification.Signers,
+		UnknownKey:  verification.UnknownKey,
+		NotVerified: verification.NotVerified,
+	}
 }

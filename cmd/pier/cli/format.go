@@ -81,6 +81,8 @@ func SignedBy(v client.Verification) string {
 		return "is signed by " + strings.Join(v.Signers, " and ")
 	case v.UnknownKey:
 		return "is signed with an unknown key"
+	case v.NotVerified:
+		return "is not verified: Pier can't check its Notation signature"
 	}
 	return "has no signature"
 }

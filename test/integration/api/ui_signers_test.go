@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"pier/api/client"
+	"pier/cmd/pier/cli"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -50,5 +52,36 @@ func TestCheckMarkIsShownOnlyForVerifiedSignatures(t *testing.T) {
 
 		post("/-/signer/remove", "name=release")
 		f.See(f.Nodes[0], "/-/signers", 200, root, "No signers yet")
+	})
+}
+
+func TestNotationSignatureIsCalledNotVerified(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		platform := f.PushPlatform("app", "amd64")
+		index := f.PushIndex("app", "1", platform)
+
+		want := func(onPage, inCommand string) {
+			t.Helper()
+
+			for _, d := range []string{index.Digest.String(), platform.Digest.String()} {
+				f.See(n, "/app@"+d, 200, "", onPage+"</span></dd>")
+
+				verification := apitest.Decode[client.Verification](f, f.Do("GET", "/api/v1/verify?repository=app&digest="+d, nil))
+				if got := cli.SignedBy(verification); !strings.Contains(got, inCommand) {
+					t.Errorf("`pier image verify` says that the image %s, want %q", got, inCommand)
+				}
+			}
+		}
+		want("none", "has no signature")
+
+		// By default, Notation gives the artifact type as the type of the configuration.
+		notation := cosign.New("application/vnd.cncf.notary.signature", []byte("{}"), "application/jose+json", []byte("{}"))
+		f.PushArtifact("app", notation.AttachedTo(index.Digest))
+		want("not verified", "is not verified")
+
+		f.PushArtifact("app", cosign.NewKey().Sign(index.Digest))
+		want("unknown key", "unknown key")
 	})
 }
