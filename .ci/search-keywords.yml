@@ -18,7 +18,7 @@ guides/backup: schedule nightly snapshot
 guides/bucket: bucket object storage backend configure configuration minio ceph aws iam
 guides/cache-nodes: edge branch office
 guides/ci: pipeline github action gitlab jenkins robot account token credential
-guides/clients: client podman login pull secret trust ca self signed virtual ip vip keepalived failover dns load balancer health check
+guides/clients: client podman login pull secret trust ca self signed virtual ip vip keepalived failover dns load balancer health check joxit runner
 guides/configuration-as-code: gitops declarative terraform apply yaml
 guides/images: delete deleted tag undo undelete recover restore accidentally trash history rename repository list search purge web ui promote promotion
 guides/in-use: running deployed

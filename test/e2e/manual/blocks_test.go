@@ -42,7 +42,9 @@ var (
 	exception = regexp.MustCompile(`^<!-- not run(?: \((.+?)\))?: (.+) -->$`)
 	comment   = regexp.MustCompile(` +# .*`)
 	// otherLanguages lists the languages of code blocks that contain no shell commands. The test runs all other blocks.
-	otherLanguages = []string{"text", "yaml", "json", "toml", "nginx", "caddyfile", "haproxy", "groovy", "cron", "mermaid"}
+	otherLanguages = []string{
+		"text", "yaml", "json", "toml", "nginx", "caddyfile", "haproxy", "groovy", "cron", "mermaid", "python",
+	}
 )
 
 // pages returns the manual's pages that have command blocks. It skips commands.md, which holds only help texts.
