@@ -8,8 +8,8 @@
 //
 // Invariants:
 //   - The registry isn't trusted. Every manifest and list is limited in size and in time.
-//   - Only a GET with a fresh token proves that content is missing or unavailable. A Pusher needs no such proof, because
-//     sending content twice does no harm.
+//   - Only a GET with a fresh token proves that content is missing or unavailable. A Pusher needs no such proof,
+//     because sending content twice does no harm.
 //   - A manifest that was requested by digest matches that digest. Verifying blobs is up to the caller.
 //   - An *Error contains no credentials, signed URLs or control characters, so it can be shown to clients.
 package remote

@@ -82,22 +82,26 @@ func (p *Pusher) HasBlob(ctx context.Context, repo string, d digest.Digest) (boo
 	err := p.do(ctx, repo, func(ctx context.Context) error {
 		path := "/blobs/" + d.String()
 
-		resp, err := p.client.send(ctx, http.MethodHead, repo, path, http.Header{})
+		err := p.find(ctx, http.MethodHead, repo, path)
 		if needsGet(ctx, err) {
-			resp, err = p.client.send(ctx, http.MethodGet, repo, path, http.Header{})
+			return p.find(ctx, http.MethodGet, repo, path)
 		}
-		if err != nil {
-			return err
-		}
-
-		discard(resp)
-		return nil
+		return err
 	})
 
 	if statusOfFailure(err) == http.StatusNotFound {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// find requests content without reading it.
+func (p *Pusher) find(ctx context.Context, method, repo, path string) error {
+	resp, err := p.client.send(ctx, method, repo, path, http.Header{})
+	if err == nil {
+		discard(resp)
+	}
+	return err
 }
 
 // MountBlob links a blob from another repository of the registry, and reports whether that was possible. If it wasn't,

@@ -3,7 +3,6 @@ package remote
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"slices"
 	"time"
@@ -136,14 +135,16 @@ func (p *Pusher) readFallbackIndex(ctx context.Context, repo string, subject dig
 
 		isIndex := m.MediaType == oci.TypeOCIIndex && m.Digest != subject
 		if !isIndex || jsonlimit.Unmarshal(m.Body, &index, oci.MaxDecodedManifest) != nil {
-			return invalidContent(fmt.Sprintf("the registry has no referrers API, and its tag %s isn't a list of referrers", tag))
+			return invalidContent("the registry has no referrers API, and its tag " + tag + " isn't a list of referrers")
 		}
 		return nil
 	})
 	return index, err
 }
 
-func (p *Pusher) writeFallbackIndex(ctx context.Context, repo string, subject digest.Digest, index fallbackIndex) error {
+func (p *Pusher) writeFallbackIndex(
+	ctx context.Context, repo string, subject digest.Digest, index fallbackIndex,
+) error {
 	body, err := json.Marshal(index)
 	if err != nil {
 		return err

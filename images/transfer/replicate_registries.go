@@ -42,7 +42,9 @@ func (s replicaSource) CheckBlob(ctx context.Context, repo string, d digest.Dige
 	return clusterSource{s.cluster}.CheckBlob(ctx, repo, d)
 }
 
-func (s replicaSource) Companions(ctx context.Context, repo string, images []digest.Digest) ([]model.Companions, error) {
+func (s replicaSource) Companions(
+	ctx context.Context, repo string, images []digest.Digest,
+) ([]model.Companions, error) {
 	return s.cluster.Companions(ctx, repo, images)
 }
 

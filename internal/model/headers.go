@@ -44,7 +44,7 @@ const CheckAgent = "pier-doctor"
 // is StaleNoQuorum, or StaleBehind if the node reaches a majority but hasn't caught up.
 const HeaderStale = "Pier-Stale"
 
-// StaleWarning begins the text of the Warning header that marks such a response of the registry API. The reason follows.
+// StaleWarning begins the Warning header that marks such a response of the registry API. The reason follows.
 const StaleWarning = "answered from this node's own state, which may be old: "
 
 // These are the values of HeaderStale.

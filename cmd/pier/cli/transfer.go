@@ -32,7 +32,8 @@ type RegistryFlags struct {
 func (f *RegistryFlags) AddFlags(cmd *cobra.Command, role string) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.user, "user", "", "user name for the "+role+" registry")
-	flags.StringVar(&f.passwordFile, "password-file", "", "file with the password or token of --user; - for standard input")
+	flags.StringVar(&f.passwordFile, "password-file", "",
+		"file with the password or token of --user; - for standard input")
 	flags.StringSliceVar(&f.helpers, "credential-helper", nil,
 		"Docker credential helper for the "+role+" registry, as HOST=PROGRAM")
 	flags.StringVar(&f.caFile, "ca", "", "file with the "+role+"'s CA certificate (PEM), in addition to the system's CAs")
@@ -68,7 +69,7 @@ func (f *RegistryFlags) Load(cmd *cobra.Command, o *transfer.OpenOptions) error 
 	return nil
 }
 
-// PrintCopied says what a transfer into a registry has changed, which tags it has overwritten, and what it has left out.
+// PrintCopied says what a transfer into a registry has changed, including the overwritten tags, and what it left out.
 func PrintCopied(w io.Writer, r transfer.Result, dryRun bool) {
 	tags := []string{Outcome(Counted(r.Added, "tag"), "added", dryRun)}
 	if r.Moved > 0 {

@@ -219,7 +219,8 @@ func (t *translation) noteDifferences(r replicationRule) {
 
 	note(!r.Override, "the protection of existing tags by the replication rule %q, because `pier export` overwrites "+
 		"tags that differ; list them with --dry-run first")
-	note(r.Deletion || r.ReplicateDeletion, "the deletions of the replication rule %q, because `pier export` never deletes")
+	note(r.Deletion || r.ReplicateDeletion,
+		"the deletions of the replication rule %q, because `pier export` never deletes")
 	note(r.Speed > 0, "the bandwidth limit of the replication rule %q, because `pier export` has none")
 	note(r.Trigger.Type == "scheduled", "the schedule of the replication rule %q, which is %q; run its command from a "+
 		"timer, or add --follow", r.Trigger.Settings.Cron)

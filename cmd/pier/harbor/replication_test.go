@@ -63,7 +63,8 @@ func TestPushRulesBecomeExportCommands(t *testing.T) {
 		comments := translated.global.Omitted
 		hasComment := len(comments) == 1 && test.comment != "" && strings.Contains(comments[0], test.comment)
 		if !slices.Equal(got, test.want) || (!hasComment && len(comments)+len(test.comment) > 0) {
-			t.Errorf("the rule %s became %q with the comments %q, want %q and %q", test.rule, got, comments, test.want, test.comment)
+			t.Errorf("the rule %s became %q with the comments %q, want %q and %q",
+				test.rule, got, comments, test.want, test.comment)
 		}
 	}
 }

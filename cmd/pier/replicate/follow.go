@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -154,7 +153,10 @@ func (f *follower) run(ctx context.Context) error {
 // isRejection reports whether the source refuses the credentials. A proxy's error page doesn't count.
 func isRejection(err error) bool {
 	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && !refusal.IsForeign && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden}, refusal.Status)
+	if !ok || refusal.IsForeign {
+		return false
+	}
+	return refusal.Status == http.StatusUnauthorized || refusal.Status == http.StatusForbidden
 }
 
 // poll adds all work to the queue that has become due since the last poll.

@@ -5,7 +5,6 @@ package replication
 import (
 	"fmt"
 	"io"
-	"maps"
 	"math/rand/v2"
 	"os/exec"
 	"path/filepath"
@@ -36,7 +35,8 @@ func BenchmarkAgainstSkopeo(b *testing.B) {
 		img.Tag = fmt.Sprint("v", i%tagCount)
 
 		if i%tagCount > 0 {
-			maps.DeleteFunc(img.Blobs, func(d digest.Digest, _ []byte) bool { return d == base[0].Digest || d == base[1].Digest })
+			delete(img.Blobs, base[0].Digest)
+			delete(img.Blobs, base[1].Digest)
 		}
 		s.push(img)
 	}
@@ -55,7 +55,10 @@ func BenchmarkAgainstSkopeo(b *testing.B) {
 
 		for i := range repoCount {
 			repo := fmt.Sprint("team/app", i)
-			if from, to := s.repository(repo), d.repository(repo); len(to.tags()) != tagCount || to.resolve("v7") != from.resolve("v7") {
+			from := s.repository(repo)
+			to := d.repository(repo)
+
+			if len(to.tags()) != tagCount || to.resolve("v7") != from.resolve("v7") {
 				b.Fatalf("%s left the tags %q in %s, want %d with the same digests", cmd.Path, to.tags(), repo, tagCount)
 			}
 		}
@@ -84,8 +87,8 @@ func (s *source) skopeoSync(d *destination, repoCount int) *exec.Cmd {
 	}
 
 	certs := filepath.Dir(d.write("ca.crt", d.ca.PEM()))
-	return exec.Command("skopeo", "--insecure-policy", "sync", "--all", "--preserve-digests", "--src", "yaml", "--dest", "docker",
-		"--dest-creds", user+":"+d.password, "--dest-cert-dir", certs,
+	return exec.Command("skopeo", "--insecure-policy", "sync", "--all", "--preserve-digests",
+		"--src", "yaml", "--dest", "docker", "--dest-creds", user+":"+d.password, "--dest-cert-dir", certs,
 		d.write("sync.yaml", list.String()), strings.TrimPrefix(d.url, "https://")+"/acme")
 }
 
@@ -98,7 +101,8 @@ func imageWithLayers(layers ...image.Blob) harness.Image {
 	config := image.RandomConfig()
 	manifest := image.Manifest{Config: config.Descriptor, Layers: image.Descriptors(layers...)}.Build()
 
-	return harness.Image{Blobs: image.ByDigest(append(layers, config)...), Manifest: manifest.Body, Digest: manifest.Digest}
+	blobs := image.ByDigest(append(layers, config)...)
+	return harness.Image{Blobs: blobs, Manifest: manifest.Body, Digest: manifest.Digest}
 }
 
 // BenchmarkMemoryForLargeLayer reports the most memory that the command has while it copies a layer of 2 GB.

@@ -188,7 +188,8 @@ func (d *destination) startWithTokens() {
 }
 
 func (d *destination) startDistribution(auth string) {
-	const format = `{version: 0.1, http: {addr: %q, secret: test}, auth: {%s}, log: {level: error, accesslog: {disabled: true}},
+	const format = `{version: 0.1, http: {addr: %q, secret: test}, auth: {%s},
+		log: {level: error, accesslog: {disabled: true}},
 		storage: {cache: {blobdescriptor: inmemory}, filesystem: {rootdirectory: %q}}}`
 
 	d.run("registry", "serve", d.write("config", fmt.Sprintf(format, d.address, auth, filepath.Join(d.dir, "data"))))
@@ -223,7 +224,8 @@ func (d *destination) run(name string, args ...string) {
 }
 
 func (d *destination) startPier() {
-	host := process.Host{Listen: d.address, ClusterListen: ports.Address(d.t), Args: []string{"--trusted-proxies=127.0.0.1/32"}}
+	host := process.Host{Listen: d.address, ClusterListen: ports.Address(d.t)}
+	host.Args = []string{"--trusted-proxies=127.0.0.1/32"}
 	node := process.StartForTest(d.t, process.Config{Binary: pier, Nodes: 1, Hosts: []process.Host{host}}).Nodes[0]
 
 	addAdministrator(d.t, node)

@@ -81,7 +81,7 @@ func (s site) copyAllTagsOldestFirst() harness.Image {
 
 	result := s.export(0)
 	if result.Blobs != int64(len(release.Blobs))+2 {
-		s.t.Errorf("the export uploaded %d blobs, want the image's %d and the signature's 2", result.Blobs, len(release.Blobs))
+		s.t.Errorf("the export sent %d blobs, want the image's %d and the signature's 2", result.Blobs, len(release.Blobs))
 	}
 
 	var arrived []string
@@ -114,8 +114,8 @@ func (s site) copyNothingTwice() {
 
 // Two opposite jobs must not loop (#17754). Only Pier can export, so an import is the job in the other direction.
 func (s site) copyBackNothing() {
-	args := append([]string{"import", s.to.url, "acme/app:v*", "--as", "team/app", "--replace", "-o", "json"}, s.to.flags()...)
-	out, err := s.Nodes[0].Pier(s.t.Context(), args...)
+	args := []string{"import", s.to.url, "acme/app:v*", "--as", "team/app", "--replace", "-o", "json"}
+	out, err := s.Nodes[0].Pier(s.t.Context(), append(args, s.to.flags()...)...)
 	must(s.t, err)
 
 	var result transfer.Result
@@ -150,7 +150,8 @@ func (s site) overwriteTag() {
 
 	s.to.takeRequests()
 	out, err := s.command(exportArgs(s.to, "--dry-run")...).CombinedOutput()
-	if want := "acme/web:v2@" + previous.String() + " would be replaced"; err != nil || !strings.Contains(string(out), want) {
+	want := "acme/web:v2@" + previous.String() + " would be replaced"
+	if err != nil || !strings.Contains(string(out), want) {
 		s.t.Errorf("the dry run printed %s (error: %v), want %q", out, err, want)
 	}
 	s.wantNoWrites("the dry run")

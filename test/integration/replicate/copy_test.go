@@ -304,7 +304,7 @@ func TestRefusedMountContinuesAsAnUpload(t *testing.T) {
 		s.wantImages(img, copied)
 
 		requests := s.to.takeRequests()
-		mounts := slices.DeleteFunc(beginningWith(requests, "POST"), func(r string) bool { return !strings.Contains(r, "mount") })
+		mounts := beginningWith(requests, "POST /v2/a/blobs/uploads/?from=b", "POST /v2/b/blobs/uploads/?from=a")
 		if len(mounts) != 2 || len(beginningWith(requests, "POST", "DELETE")) != 4 {
 			s.T.Errorf("the requests were %q, want two mounts among four uploads, and no cancellation", requests)
 		}

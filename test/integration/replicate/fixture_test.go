@@ -212,7 +212,8 @@ func (s *site) useRobots(grants ...string) {
 }
 
 func (s *site) connect(ctx context.Context) (*remote.Client, error) {
-	return transfer.Connect(ctx, s.to.url, transfer.OpenOptions{User: s.to.user, Password: s.to.password, Dial: s.DialContext})
+	o := transfer.OpenOptions{User: s.to.user, Password: s.to.password, Dial: s.DialContext}
+	return transfer.Connect(ctx, s.to.url, o)
 }
 
 func selecting(patterns ...string) transfer.ReplicateOptions {

@@ -386,7 +386,8 @@ func replicate(tr *trial) error {
 	go func() { _ = server.Serve(listener) }()
 	defer func() { _ = server.Close() }()
 
-	to, err := transfer.Connect(tr.T.Context(), "http://"+listener.Addr().String(), transfer.OpenOptions{Dial: tr.DialContext})
+	address := "http://" + listener.Addr().String()
+	to, err := transfer.Connect(tr.T.Context(), address, transfer.OpenOptions{Dial: tr.DialContext})
 	tr.must(err)
 
 	options := transfer.ReplicateOptions{Selection: transfer.Selection{Patterns: []string{tr.repo}}}
