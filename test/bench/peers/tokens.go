@@ -1,7 +1,6 @@
 package main
 
 import (
-	"crypto"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -15,7 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-jose/go-jose/v4"
 	"github.com/golang-jwt/jwt/v5"
 
 	"pier/test/kit/ociclient"
@@ -89,11 +87,6 @@ func requestToken(client *ociclient.Client, repo string) (string, error) {
 
 // signToken is the tokenSource for registries that rely on a separate token service. It does that service's work.
 func (k keys) signToken(_ *ociclient.Client, repo string) (string, error) {
-	keyID, err := (&jose.JSONWebKey{Key: k.ca.PublicKey}).Thumbprint(crypto.SHA256)
-	if err != nil {
-		return "", err
-	}
-
 	now := time.Now()
 	token := jwt.NewWithClaims(jwt.SigningMethodES256, jwt.MapClaims{
 		"iss":    tokenService,
@@ -103,7 +96,9 @@ func (k keys) signToken(_ *ociclient.Client, repo string) (string, error) {
 		"exp":    now.Add(time.Hour).Unix(),
 		"access": []any{map[string]any{"type": "repository", "name": repo, "actions": []string{"pull", "push"}}},
 	})
-	token.Header["kid"] = base64.RawURLEncoding.EncodeToString(keyID)
+
+	// A key ID wouldn't do, because distribution 3.1 computes a wrong thumbprint for one in 128 keys.
+	token.Header["x5c"] = []string{base64.StdEncoding.EncodeToString(k.ca.Raw)}
 
 	return token.SignedString(k.ca.Key)
 }
