@@ -12,7 +12,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,8 +27,6 @@ const (
 	// maxIdleConns is the number of idle connections kept for reuse. It is enough for the 24 concurrent requests that
 	// an import makes.
 	maxIdleConns = 32
-	// strictTimeout is how long a node may stay silent towards the result of Client.Strict.
-	strictTimeout = 2 * time.Minute
 )
 
 // Options configures a Client. Set either Socket or Server.
@@ -68,8 +65,8 @@ type Client struct {
 	warn        func(text string)
 	noteStale   func(reason string)
 	readTimeout time.Duration
-	// refusesStale is set in the result of Strict.
-	refusesStale bool
+	// isStrict is set in the result of Strict.
+	isStrict bool
 }
 
 // New returns a client for the node that the options describe. It doesn't connect until the first request.
@@ -137,38 +134,6 @@ func newSocketClient(opts Options) *Client {
 	}
 }
 
-// Strict returns a client for unattended work that must not act on an outdated state. If the node answers from a state
-// that no quorum has confirmed, a request fails with an *Error with status 503. Requests also fail if the node stays
-// silent for strictTimeout.
-func (c *Client) Strict() *Client {
-	transport := c.http.Transport.(*http.Transport).Clone()
-	transport.ResponseHeaderTimeout = strictTimeout
-	transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: strictTimeout}
-
-	strict := *c
-	strict.http = &http.Client{Transport: transport, CheckRedirect: c.http.CheckRedirect}
-	strict.refusesStale = true
-	return &strict
-}
-
-// checkCurrent returns an *Error if the headers of a response say that the node's state may be outdated.
-func checkCurrent(header http.Header) error {
-	isStaleWarning := func(text string) bool { return strings.HasPrefix(text, model.StaleWarning) }
-	warnings := Warnings(header)
-	stale := &Error{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE"}
-
-	switch {
-	case header.Get(model.HeaderStale) == model.StaleNoQuorum, slices.ContainsFunc(warnings, IsQuorumWarning):
-		stale.Message = model.ErrNoQuorum.Error() + ", so its tags may be outdated"
-		stale.NoQuorum = true
-	case header.Get(model.HeaderStale) != "", slices.ContainsFunc(warnings, isStaleWarning):
-		stale.Message = "this node is still catching up with the others, so its tags may be outdated"
-	default:
-		return nil
-	}
-	return stale
-}
-
 // refuseRedirect keeps the HTTP client from following redirects, which could send a password or a token to another
 // server, or downgrade from HTTPS to HTTP.
 func refuseRedirect(r *http.Request, _ []*http.Request) error {
@@ -228,14 +193,19 @@ func (c *Client) send(
 // do sends a prepared request and reports the response's Warning headers. A status other than 2xx is returned as an
 // *Error. On success, the caller must close the response body.
 func (c *Client) do(req *http.Request) (*http.Response, error) {
-	resp, err := c.http.Do(req)
-	if err != nil {
-		return nil, Unreachable(c.connectionError(err))
+	send := c.roundTrip
+	if c.isStrict {
+		send = c.roundTripStrictly
 	}
 
-	if err := checkCurrent(resp.Header); err != nil && c.refusesStale {
-		_ = resp.Body.Close()
+	resp, err := send(req)
+	if err != nil {
 		return nil, err
+	}
+
+	// A node that has been restored without its cluster secret refuses old tokens, but accepts the credentials.
+	if resp.StatusCode == http.StatusUnauthorized && c.auth != nil {
+		c.auth.isDoubtful.Store(true)
 	}
 
 	for _, text := range Warnings(resp.Header) {
@@ -252,6 +222,14 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 
 	if resp.StatusCode/100 != 2 {
 		return nil, ReadError(resp)
+	}
+	return resp, nil
+}
+
+func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
+	resp, err := c.http.Do(req)
+	if err != nil {
+		return nil, Unreachable(c.connectionError(err))
 	}
 	return resp, nil
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"pier/internal/cafile"
@@ -42,6 +43,8 @@ type tokenCache struct {
 	lock chan struct{}
 	// tokens maps each scope to its most recent access token.
 	tokens map[string]accessToken
+	// isDoubtful is set after status 401, so that the next request gets a new token.
+	isDoubtful atomic.Bool
 }
 
 type accessToken struct {
@@ -130,6 +133,9 @@ func (c *Client) authorize(req *http.Request, scope string) error {
 		return req.Context().Err()
 	}
 
+	if c.auth.isDoubtful.Swap(false) {
+		clear(c.auth.tokens)
+	}
 	if time.Now().After(c.auth.tokens[scope].renewAt) {
 		token, err := c.newAccessToken(req.Context(), scope)
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/internal/egress"
 	"pier/internal/lockout"
 )
 
@@ -72,9 +73,8 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	}
 
 	ctx, cancel := context.WithCancelCause(req.Context())
-	timer := time.AfterFunc(timeout, func() {
-		cancel(fmt.Errorf("%w for %s", errSilence, timeout))
-	})
+	silence := fmt.Errorf("%w for %s", errSilence, timeout)
+	timer := time.AfterFunc(timeout, func() { cancel(silence) })
 
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
@@ -99,7 +99,7 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	trace.limitUsedUp = c.health.observeRateLimit(resp.Header)
 	trace.retryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
 
-	resp.Body = &timedBody{ReadCloser: resp.Body, ctx: ctx, cancel: cancel, timer: timer, timeout: timeout}
+	resp.Body = egress.LimitSilence(ctx, cancel, resp.Body, timeout, silence)
 	resp.Request = req
 	return resp, nil
 }
@@ -120,29 +120,4 @@ type progressBody struct {
 func (b progressBody) Read(p []byte) (int, error) {
 	b.timer.Reset(b.timeout)
 	return b.ReadCloser.Read(p)
-}
-
-// timedBody is a response body that fails if a single read takes longer than the timeout.
-type timedBody struct {
-	io.ReadCloser
-	ctx     context.Context
-	cancel  context.CancelCauseFunc
-	timer   *time.Timer // cancels ctx when it fires
-	timeout time.Duration
-}
-
-func (b *timedBody) Read(p []byte) (int, error) {
-	b.timer.Reset(b.timeout)
-	defer b.timer.Stop()
-
-	n, err := b.ReadCloser.Read(p)
-	if err != nil && err != io.EOF {
-		err = cmp.Or(context.Cause(b.ctx), err)
-	}
-	return n, err
-}
-
-func (b *timedBody) Close() error {
-	defer b.cancel(nil)
-	return b.ReadCloser.Close()
 }

@@ -22,7 +22,7 @@ var bugs = []bug{
 		{"images/manifests_push.go", "m.sync.Ensure(copying, blobs)", "m.sync.Ensure(copying, nil)"},
 	}},
 	{"export-trusts-an-outdated-node", []edit{
-		{"api/client/client.go", "strict.refusesStale = true", ""},
+		{"api/client/strict.go", "strict.isStrict = true", ""},
 	}},
 	{"abandoned-request-is-proposed", []edit{
 		{"cluster/propose_late.go", "if !late.HasChecks(ctx) {", "if true {"},

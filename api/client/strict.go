@@ -1,0 +1,67 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"pier/internal/egress"
+	"pier/internal/model"
+)
+
+// strictTimeout is how long a node may stay silent towards the result of Client.Strict, before or during a response.
+const strictTimeout = 2 * time.Minute
+
+// Strict returns a client for unattended work that must not act on an outdated state. If the node answers from a state
+// that no quorum has confirmed, a request fails with an *Error with status 503. Requests also fail if the node stays
+// silent for strictTimeout.
+func (c *Client) Strict() *Client {
+	transport := c.http.Transport.(*http.Transport).Clone()
+	transport.ResponseHeaderTimeout = strictTimeout
+	transport.HTTP2 = &http.HTTP2Config{SendPingTimeout: strictTimeout}
+
+	strict := *c
+	strict.http = &http.Client{Transport: transport, CheckRedirect: c.http.CheckRedirect}
+	strict.isStrict = true
+	return &strict
+}
+
+func (c *Client) roundTripStrictly(req *http.Request) (*http.Response, error) {
+	ctx, cancel := context.WithCancelCause(req.Context())
+
+	resp, err := c.roundTrip(req.WithContext(ctx))
+	if err != nil {
+		cancel(nil)
+		return nil, err
+	}
+
+	silence := fmt.Errorf("the node at %s sent nothing for %s", c.address, strictTimeout)
+	resp.Body = egress.LimitSilence(ctx, cancel, resp.Body, strictTimeout, silence)
+
+	if err := checkCurrent(resp.Header); err != nil {
+		_ = resp.Body.Close()
+		return nil, err
+	}
+	return resp, nil
+}
+
+// checkCurrent returns an *Error if the headers of a response say that the node's state may be outdated.
+func checkCurrent(header http.Header) error {
+	isStaleWarning := func(text string) bool { return strings.HasPrefix(text, model.StaleWarning) }
+	warnings := Warnings(header)
+	stale := &Error{Status: http.StatusServiceUnavailable, Code: "UNAVAILABLE"}
+
+	switch {
+	case header.Get(model.HeaderStale) == model.StaleNoQuorum, slices.ContainsFunc(warnings, IsQuorumWarning):
+		stale.Message = model.ErrNoQuorum.Error() + ", so its tags may be outdated"
+		stale.NoQuorum = true
+	case header.Get(model.HeaderStale) != "", slices.ContainsFunc(warnings, isStaleWarning):
+		stale.Message = "this node is still catching up with the others, so its tags may be outdated"
+	default:
+		return nil
+	}
+	return stale
+}
