@@ -231,6 +231,14 @@ func tokenKey(ctx context.Context, host string, scheme auth.Scheme) string {
 var challengeScope = regexp.MustCompile(`\bscope="[^"]*"`)
 
 func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
+	// Both a redirect and the address of an upload could lead there.
+	if a.isPush(req) && req.URL.Scheme != "https" && !a.client.usesPlainHTTP() {
+		if req.Body != nil {
+			_ = req.Body.Close()
+		}
+		return nil, invalidContent("the registry asks for uploads without TLS; its proxy may lack X-Forwarded-Proto")
+	}
+
 	resp, err := a.sendUnlessRefused(req)
 	if err != nil {
 		return nil, err
@@ -257,6 +265,10 @@ func (a *attempt) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	return resp, nil
+}
+
+func (a *attempt) isPush(req *http.Request) bool {
+	return !a.fetchingToken && (req.Method == http.MethodPost || req.Method == http.MethodPut)
 }
 
 // readLifetime notes the lifetime in the response of a token service, and leaves the body readable.

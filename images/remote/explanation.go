@@ -27,8 +27,7 @@ func (a *attempt) readExplanation(req *http.Request, resp *http.Response) explan
 	isRefusal := resp.StatusCode/100 == 4 && resp.StatusCode != http.StatusNotFound
 
 	// A push can also fail because its repository has to be created first, or because a disk is full.
-	isPush := !a.fetchingToken && (req.Method == http.MethodPost || req.Method == http.MethodPut)
-	isFailedPush := isPush && resp.StatusCode >= http.StatusBadRequest
+	isFailedPush := a.isPush(req) && resp.StatusCode >= http.StatusBadRequest
 
 	if isStorage || (!isRefusal && !isFailedPush) {
 		return explanation{}

@@ -18,6 +18,7 @@ import (
 
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/wait"
 )
 
 // uploadTimeout is how long an upload may make no progress. It is long, because a registry may verify and copy a large
@@ -31,8 +32,8 @@ var ErrHidden = errors.New("the registry refuses to say whether it has the manif
 // Pusher pushes to one registry, as the OCI distribution specification describes. It needs only the pull and push
 // permissions, and never deletes anything. It is safe for concurrent use.
 //
-// If the registry responds with 429 or 503, all requests pause, and the refused one is repeated. The methods return the
-// context's error if the context ends, and an *Error for any other failure.
+// A request that gets status 429 or 503 is repeated. If the registry asks for a pause, all requests wait. The methods
+// return the context's error if the context ends, and an *Error for any other failure.
 type Pusher struct {
 	client *Client
 	pause  pause
@@ -74,7 +75,7 @@ func (p *Pusher) statManifest(ctx context.Context, repo, ref string) (Manifest, 
 // needsGet reports whether a HEAD request has failed in such a way that a GET may succeed, or may explain the failure.
 func needsGet(ctx context.Context, err error) bool {
 	status := statusOf(err)
-	return err != nil && status != http.StatusNotFound && !asksForPause(status) && !traceOf(ctx).unreachable
+	return err != nil && status != http.StatusNotFound && !isBusy(status) && !traceOf(ctx).unreachable
 }
 
 // HasBlob reports whether a repository has a blob.
@@ -150,9 +151,6 @@ func (p *Pusher) startUpload(ctx context.Context, repo string, query url.Values)
 	upload, err := resp.Location()
 	if err != nil {
 		return nil, invalidContent("the registry doesn't say where to upload a layer")
-	}
-	if upload.Scheme != "https" && !p.client.usesPlainHTTP() {
-		return nil, invalidContent("the registry asks for uploads without TLS; its proxy may lack X-Forwarded-Proto")
 	}
 	return upload, nil
 }
@@ -279,7 +277,7 @@ func (p *Pusher) write(req *http.Request) (*http.Response, error) {
 }
 
 // do runs the requests of one operation with a token for pushes to the repository. It waits for a pause to end first,
-// and repeats the operation if the registry asks for another pause.
+// and repeats the operation while the registry is busy.
 func (p *Pusher) do(ctx context.Context, repo string, operation func(context.Context) error) error {
 	ctx = auth.AppendRepositoryScope(ctx, p.client.reference(repo), auth.ActionPull, auth.ActionPush)
 
@@ -300,14 +298,21 @@ func (p *Pusher) do(ctx context.Context, repo string, operation func(context.Con
 		}
 
 		failure := p.client.newError(err, trace).explained(trace.explanation.text)
-		if asksForPause(failure.Status) {
-			p.pause.start(*failure, trace.retryAfter, attempt)
-		}
-		if asksForPause(failure.Status) && attempt < maxPausedAttempts {
-			continue
+		delay := cmp.Or(trace.retryAfter, firstPause<<(attempt-1))
+
+		// Without Retry-After, a 503 may concern only this request.
+		asksForPause := failure.IsRateLimit() || (isBusy(failure.Status) && trace.retryAfter > 0)
+		if asksForPause {
+			p.pause.start(*failure, delay)
+			delay = 0
 		}
 
-		return p.findExtent(ctx, failure)
+		if !isBusy(failure.Status) || attempt == maxBusyAttempts {
+			return p.findExtent(ctx, failure)
+		}
+		if err := wait.Sleep(ctx, delay); err != nil {
+			return err
+		}
 	}
 }
 

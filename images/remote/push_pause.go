@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -12,15 +11,15 @@ import (
 )
 
 const (
-	// firstPause is the length of a pause that the registry hasn't given a length for. It doubles with each attempt.
+	// firstPause is the delay after a response without Retry-After. It doubles with each attempt.
 	firstPause = time.Second
-	// maxPausedAttempts is how often a Pusher sends a request to which the registry responds with 429 or 503.
-	maxPausedAttempts = 5
+	// maxBusyAttempts is how often a Pusher sends a request to which the registry responds with 429 or 503.
+	maxBusyAttempts = 5
 	// longestWait is the longest pause that a request waits for. During a longer one, requests fail at once.
 	longestWait = 2 * time.Minute
 )
 
-func asksForPause(status int) bool {
+func isBusy(status int) bool {
 	return status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable
 }
 
@@ -32,12 +31,12 @@ type pause struct {
 	cause Error
 }
 
-// start begins or extends a pause. requested is the registry's Retry-After header, or 0, and attempt counts from 1.
-func (p *pause) start(cause Error, requested time.Duration, attempt int) {
+// start begins or extends a pause.
+func (p *pause) start(cause Error, length time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	until := time.Now().Add(cmp.Or(requested, firstPause<<(attempt-1)))
+	until := time.Now().Add(length)
 	if until.After(p.until) {
 		p.until = until
 		p.cause = cause
