@@ -38,8 +38,10 @@ func (c *Catalog) LeadingTags(
 	}
 
 	var ofIndexes []string
+	var isCutShort bool
 	for index, err := range c.state.AllIndexesOf(repo, image) {
-		if errors.Is(err, fsm.ErrTooManyIndexes) || len(ofIndexes) == maxLeadingTags || ctx.Err() != nil {
+		isCutShort = errors.Is(err, fsm.ErrTooManyIndexes) || ctx.Err() != nil
+		if isCutShort || len(ofIndexes) == maxLeadingTags {
 			break
 		}
 		if err != nil {
@@ -52,10 +54,14 @@ func (c *Catalog) LeadingTags(
 		}
 	}
 
-	if len(own)+len(ofIndexes) == 0 {
-		return model.LeadingTags{}, ctx.Err() // The digest of an untagged image isn't for every viewer.
+	tags := model.LeadingTags{Own: own, OfIndexes: ofIndexes}
+	tags.IsPartial = isCutShort || max(len(own), len(ofIndexes)) == maxLeadingTags
+
+	// The digest of an untagged image isn't for every viewer.
+	if len(own)+len(ofIndexes) > 0 {
+		tags.Image = image
 	}
-	return model.LeadingTags{Image: image, Own: own, OfIndexes: ofIndexes}, ctx.Err()
+	return tags, ctx.Err()
 }
 
 // imageOf follows the subjects from a referrer, such as the signature of an SBOM, to the image that they all belong to.

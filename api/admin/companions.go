@@ -55,5 +55,10 @@ func (rs Repositories) listLeadingTags(
 	}
 
 	tags, err := rs.images.Catalog.LeadingTags(ctx, s, oci.Repo(in.Repository), d)
-	return client.LeadingTags{Image: tags.Image.String(), Own: tags.Own, OfIndexes: tags.OfIndexes}, err
+	return client.LeadingTags{
+		Image:     tags.Image.String(),
+		Own:       tags.Own,
+		OfIndexes: tags.OfIndexes,
+		Partial:   tags.IsPartial,
+	}, err
 }

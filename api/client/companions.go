@@ -99,6 +99,8 @@ type LeadingTags struct {
 	Own []string `json:"own,omitempty"`
 	// OfIndexes lists up to 1,000 tags of the indexes that list the image, beginning with the newest index.
 	OfIndexes []string `json:"of_indexes,omitempty"`
+	// Partial is true if there may be further tags.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // ListLeadingTags tells an export whether its patterns select a manifest that has got a new attachment.
@@ -112,5 +114,11 @@ func (c *Client) LeadingTags(ctx context.Context, repo string, d digest.Digest) 
 	if statusOf(err) == http.StatusNotFound {
 		return model.LeadingTags{}, errors.ErrUnsupported
 	}
-	return model.LeadingTags{Image: digest.Digest(tags.Image), Own: tags.Own, OfIndexes: tags.OfIndexes}, err
+
+	return model.LeadingTags{
+		Image:     digest.Digest(tags.Image),
+		Own:       tags.Own,
+		OfIndexes: tags.OfIndexes,
+		IsPartial: tags.Partial,
+	}, err
 }

@@ -191,19 +191,18 @@ type referrerIndexer interface {
 
 // copier holds the state of one transfer.
 type copier struct {
-	from          ManifestSource
-	to            strategy
-	stored        ContentReader // If this is set, it reads what the destination has, to spare the source's rate limit.
-	selection     Selection
-	scope         *scope
-	platforms     []string // If this is empty, all platforms are copied.
-	dryRun        bool
-	isBundle      bool
-	isReplication bool
-	skipUntagged  bool
-	partial       PartialImages
-	unlimited     bool // If this is set, maxImages doesn't apply.
-	imageSlots    *semaphore.Weighted
+	from         ManifestSource
+	to           strategy
+	stored       ContentReader // If this is set, it reads what the destination has, to spare the source's rate limit.
+	selection    Selection
+	scope        *scope
+	platforms    []string // If this is empty, all platforms are copied.
+	dryRun       bool
+	isBundle     bool
+	skipUntagged bool
+	partial      PartialImages
+	unlimited    bool // If this is set, maxImages doesn't apply.
+	imageSlots   *semaphore.Weighted
 
 	// If oneSubject is set, the walks of all listed referrers count their manifests together, in visitedByReferrers.
 	oneSubject         bool
@@ -336,7 +335,6 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 	}
 
 	pinned := c.selection.pinned()
-	mayBeEmpty := c.selection.names() == nil || c.scope != nil
 
 	var repos []*repository
 	for _, name := range names {
@@ -352,7 +350,7 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 
 		// A catalog also lists repositories without tags, for which distribution responds with 404.
 		isEmpty := isMissing(err) || (err == nil && r.imageCount() == 0)
-		if isEmpty && mayBeEmpty {
+		if isEmpty && !c.requires(r.name) {
 			r.noteWithoutImages()
 			return
 		}
@@ -368,10 +366,18 @@ func (c *copier) list(ctx context.Context) ([]*repository, error) {
 	return repos, context.Cause(ctx)
 }
 
+// requires reports whether it is a failure if a selected repository has no images.
+func (c *copier) requires(repo string) bool {
+	if c.scope != nil {
+		return slices.Contains(c.scope.required, repo)
+	}
+	return c.selection.names() != nil
+}
+
 // candidates returns the sorted names of the repositories that may be selected.
 func (c *copier) candidates(ctx context.Context) ([]string, error) {
 	if c.scope != nil {
-		return []string{c.scope.repo}, nil
+		return slices.Compact(slices.Sorted(slices.Values(c.scope.repos))), nil
 	}
 
 	names := c.selection.names()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
@@ -22,6 +23,8 @@ type LiveCluster interface {
 	// ReadManifest and ResolveTag don't count as pulls.
 	ReadManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
 	ResolveTag(ctx context.Context, repo, tag string) (digest.Digest, error)
+	// ScanManifest doesn't even renew the lease of an untagged image, or ask an upstream.
+	ScanManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
 	// LeadingTags may return errors.ErrUnsupported.
 	LeadingTags(ctx context.Context, repo string, d digest.Digest) (model.LeadingTags, error)
 }
@@ -60,6 +63,20 @@ func (p *Replicator) Copy(ctx context.Context, progress func(Result)) (Result, e
 	c := p.newCopier()
 	c.onProgress = progress
 
+	if hasWildcard := p.options.names() == nil; hasWildcard {
+		repos, unmatched, err := p.Repositories(ctx)
+		if err != nil {
+			return Result{}, err
+		}
+		c.scope = &scope{repos: repos, required: p.options.literalNames()}
+
+		// A pattern without a wildcard causes a failure instead.
+		c.result.Notes = slices.DeleteFunc(unmatched, func(note Note) bool {
+			repos, _ := splitPattern(note.Image)
+			return repos.IsLiteral()
+		})
+	}
+
 	result, err := c.run(ctx)
 	if err == nil && result.Repositories == 0 && result.Failed == 0 {
 		return result, errNoMatch
@@ -67,14 +84,23 @@ func (p *Replicator) Copy(ctx context.Context, progress func(Result)) (Result, e
 	return result, err
 }
 
-// Repositories returns the names of the selected repositories. Those that a pattern names literally may not exist.
-func (p *Replicator) Repositories(ctx context.Context) ([]string, error) {
-	if names := p.options.names(); names != nil {
-		return names, nil
+// Repositories returns the names of the selected repositories, including those that a pattern names literally but that
+// the caller can't see. It also returns a note for each pattern that matches no repository.
+func (p *Replicator) Repositories(ctx context.Context) (names []string, unmatched []Note, _ error) {
+	visible, err := p.from.Repositories(ctx)
+	if err != nil {
+		return nil, nil, err
 	}
 
-	names, err := p.from.Repositories(ctx)
-	return slices.DeleteFunc(names, func(repo string) bool { return !p.options.SelectsRepository(repo) }), err
+	for _, text := range p.options.Patterns {
+		if repos, _ := splitPattern(text); !slices.ContainsFunc(visible, repos.Match) {
+			unmatched = append(unmatched, Note{Image: text, Text: "this matches no repository that the account may pull"})
+		}
+	}
+
+	names = slices.DeleteFunc(visible, func(repo string) bool { return !p.options.SelectsRepository(repo) })
+	names = slices.AppendSeq(append(names, p.options.literalNames()...), maps.Keys(p.options.pinned()))
+	return names, unmatched, nil
 }
 
 // CopyRepository is like Copy for one repository, which may be missing. It calls finished with each Outcome, one at a
@@ -96,45 +122,63 @@ func (p *Replicator) CopyRepository(
 	return c.run(ctx)
 }
 
-// scopeOf returns the changed tags and digests, and the selected images that those digests belong to.
+// scopeOf returns the changed tags, and the selected images that the changed digests and attachments belong to. It
+// returns the whole repository if the source can't tell which images those are.
 func (p *Replicator) scopeOf(ctx context.Context, repo string, changed []string) (*scope, error) {
+	whole := &scope{repos: []string{repo}}
 	if len(changed) == 0 {
-		return &scope{repo: repo}, nil
+		return whole, nil
 	}
 
 	isSelected := func(tag string) bool { return p.options.SelectsTag(repo, tag) }
-	s := &scope{repo: repo, references: make(map[string]bool)}
+	s := &scope{repos: whole.repos, references: make(map[string]bool)}
+	isVisited := make(map[digest.Digest]bool)
 
-	for _, reference := range changed {
+	for queue := slices.Clone(changed); len(queue) > 0; queue = queue[1:] {
+		reference := queue[0]
 		s.references[reference] = true
 
-		attachedTo, _ := fsm.SubjectOfTag(oci.Tag(reference))
-		named, _ := oci.ParseDigest(reference)
-		d := cmp.Or(attachedTo, named)
-		if d == "" {
+		d := manifestBehind(reference)
+		if d == "" || isVisited[d] {
 			continue
 		}
-		s.references[d.String()] = true
+		isVisited[d] = true
 
 		tags, err := p.from.cluster.LeadingTags(ctx, repo, d)
-		if errors.Is(err, errors.ErrUnsupported) {
-			return &scope{repo: repo}, nil
-		}
-		if err != nil {
+		if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 			return nil, err
 		}
+		if err != nil || (tags.IsPartial && !slices.ContainsFunc(slices.Concat(tags.Own, tags.OfIndexes), isSelected)) {
+			return whole, nil
+		}
 
-		// A signature may release the image's own tags.
-		for _, tag := range tags.Own {
-			s.references[tag] = true
+		// A signature may release the image's own tags. An attachment's tag leads on to its subject.
+		queue = append(queue, tags.Own...)
+		for _, tag := range tags.OfIndexes {
+			if manifestBehind(tag) != "" {
+				queue = append(queue, tag)
+			}
 		}
 
 		// Thousands of indexes can share a platform, and any one of their tags may move before its turn.
 		if slices.ContainsFunc(tags.OfIndexes, isSelected) {
 			s.platforms = append(s.platforms, tags.Image)
 		}
+
+		// No tag says what belongs to the images that are selected by digest.
+		for _, pinned := range p.options.pinned()[repo] {
+			s.references[pinned.String()] = true
+		}
 	}
 	return s, nil
+}
+
+// manifestBehind returns a reference that is a digest, or the subject of an attachment's tag. It returns "" for other
+// tags.
+func manifestBehind(reference string) digest.Digest {
+	subject, _ := fsm.SubjectOfTag(oci.Tag(reference))
+	named, _ := oci.ParseDigest(reference)
+	return cmp.Or(subject, named)
 }
 
 func (p *Replicator) newCopier() *copier {
@@ -143,20 +187,20 @@ func (p *Replicator) newCopier() *copier {
 	sender.holders = &p.holders
 
 	return &copier{
-		from:          p.from,
-		to:            replication{blobSender: sender, source: p.from, destination: p.to},
-		selection:     options.Selection,
-		dryRun:        options.DryRun,
-		partial:       options.Partial,
-		isReplication: true,
-		imageSlots:    semaphore.NewWeighted(imagesAtOnce),
+		from:       p.from,
+		to:         replication{blobSender: sender, source: p.from, destination: p.to},
+		selection:  options.Selection,
+		dryRun:     options.DryRun,
+		partial:    options.Partial,
+		imageSlots: semaphore.NewWeighted(imagesAtOnce),
 	}
 }
 
 // scope narrows a transfer to a part of its selection. A nil scope includes everything.
 type scope struct {
-	repo string
-	// references holds tags and digests. If it is nil, the scope includes the whole repository.
+	// repos lists the repositories. Those that are missing are ignored, unless they are required.
+	repos, required []string
+	// references holds tags and digests. If it is nil, the scope includes the whole of each repository.
 	references map[string]bool
 	// platforms lists parts of selected images, which are copied with their attachments but without their indexes.
 	platforms []digest.Digest

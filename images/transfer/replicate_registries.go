@@ -64,6 +64,22 @@ func (s replicaSource) refresh(ctx context.Context, repo string, listed Image) (
 	return listed, nil
 }
 
+// standsAlone reports whether a tag such as sha256-….sig belongs to no other image of its repository. That is so for
+// the signatures that COSIGN_REPOSITORY keeps apart, and for an image that is tagged with a digest. The attachments of
+// an untagged or unsigned image stay behind with it.
+func (s replicaSource) standsAlone(ctx context.Context, r *repository, image Image) bool {
+	if image.Digest == image.subject() {
+		return true
+	}
+
+	_, _, err := s.cluster.ScanManifest(ctx, r.name, image.subject())
+	status := statusOf(err)
+	if err != nil && status != http.StatusNotFound && status != http.StatusForbidden {
+		r.finish(ctx, Outcome{Name: image.nameIn(r.displayName()), Err: classifyPull(err)})
+	}
+	return status == http.StatusNotFound
+}
+
 // registryDestination is the blobStore of a Replicator. Its errors have passed convertPushError.
 type registryDestination struct{ pusher *remote.Pusher }
 

@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/opencontainers/go-digest"
 
@@ -75,11 +76,19 @@ func (p replication) copyTagged(ctx context.Context, w *walk, image Image) (tagC
 // mergeFallbackTag returns ErrSkipTag if a tag is the source's list of referrers, and the destination depends on such
 // lists. The destination's own list gets the entries instead, because replacing that list would hide other referrers.
 func (p replication) mergeFallbackTag(ctx context.Context, w *walk, image Image) error {
-	subject, _ := fsm.SubjectOfTag(oci.Tag(image.Tag))
+	subject := image.subject()
+	if subject == "" || image.Tag != string(fsm.AttachedTags(subject)[0]) {
+		return nil
+	}
 
-	// Some tools tag an image with its own digest.
-	isList := subject != "" && image.Tag == string(fsm.AttachedTags(subject)[0]) && image.Digest != subject
-	if !isList {
+	list, err := w.load(ctx, image)
+	if err != nil {
+		return err
+	}
+
+	// Some tools give such a tag to an ordinary image.
+	isImage := func(entry oci.Descriptor) bool { return !w.attached.has(entry.Digest) }
+	if list.MediaType != oci.TypeOCIIndex || len(list.Others) > 0 || slices.ContainsFunc(list.Manifests, isImage) {
 		return nil
 	}
 
@@ -91,16 +100,9 @@ func (p replication) mergeFallbackTag(ctx context.Context, w *walk, image Image)
 		return ErrSkipTag // The source has listed the entries as referrers of the subject.
 	}
 
-	list, err := w.load(ctx, image)
-	if err != nil {
-		return err
-	}
-
 	var entries []digest.Digest
 	for _, entry := range list.Manifests {
-		if w.complete.has(entry.Digest) {
-			entries = append(entries, entry.Digest)
-		}
+		entries = append(entries, entry.Digest)
 	}
 
 	if err := p.indexReferrers(ctx, w.repository, subject, entries); err != nil {

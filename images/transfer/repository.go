@@ -279,16 +279,17 @@ func (r *repository) takeWantedAttachments(ctx context.Context) []Image {
 }
 
 // wantsAttachment reports whether an attachment should be copied. If the transfer is limited to some tags
-// or platforms, attachments are copied only for the manifests that the destination has. A Replicator doesn't ask its
-// destination, which could claim to have an image in order to get its SBOM.
+// or platforms, attachments are copied only for the manifests that the destination has.
 func (r *repository) wantsAttachment(ctx context.Context, image Image) bool {
 	subject := image.subject()
 	selectsEverything := r.selectsAllTags() && len(r.platforms) == 0 && !image.onlyWithSubject
-	if (selectsEverything && r.scope.includes(image)) || r.complete.has(subject) {
-		return true
+
+	// A Replicator doesn't ask its destination, which could claim to have an image in order to get its SBOM.
+	if source, isReplication := r.from.(replicaSource); isReplication && !r.complete.has(subject) {
+		return selectsEverything && r.scope.includes(image) && source.standsAlone(ctx, r, image)
 	}
-	if r.isReplication {
-		return false
+	if selectsEverything || r.complete.has(subject) {
+		return true
 	}
 
 	atDest, err := r.hasManifest(ctx, subject)

@@ -104,13 +104,19 @@ func splitPattern(text string) (pattern.Pattern, string) {
 // names returns the selected repositories if all patterns are literal names. Otherwise it returns nil, and the source
 // has to list its repositories.
 func (s Selection) names() []string {
+	if names := s.literalNames(); len(names) == len(s.Patterns) {
+		return names
+	}
+	return nil
+}
+
+// literalNames returns the repositories of the patterns that have no wildcard.
+func (s Selection) literalNames() []string {
 	var names []string
 	for _, text := range s.Patterns {
-		repos, _ := splitPattern(text)
-		if !repos.IsLiteral() {
-			return nil
+		if repos, _ := splitPattern(text); repos.IsLiteral() {
+			names = append(names, string(repos))
 		}
-		names = append(names, string(repos))
 	}
 	return names
 }

@@ -68,6 +68,8 @@ type LeadingTags struct {
 	Image digest.Digest
 	// Own lists tags of the image, and OfIndexes lists tags of the indexes that list the image.
 	Own, OfIndexes []string
+	// IsPartial is set if there may be further tags.
+	IsPartial bool
 }
 
 // Origin says how an image became untagged, which decides how long a registry keeps it.

@@ -2,21 +2,19 @@ package simulation
 
 import (
 	"context"
-	"io"
-	"log"
 	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/opencontainers/go-digest"
 
 	"pier/cmd/pier/replicate"
 	"pier/images/remote"
 	"pier/images/transfer"
 	"pier/test/kit/harness"
+	"pier/test/kit/upstream"
 )
 
 // replica is an empty registry outside the cluster, to which `pier export` pushes the main repository.
@@ -27,7 +25,7 @@ type replica struct {
 }
 
 func (s *simulation) newReplica() replica {
-	url := s.serve(s.newName("replica"), registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	url := s.serve(s.newName("replica"), upstream.NewWritable())
 
 	r := replica{selection: transfer.Selection{Patterns: []string{s.repo}}, client: *s.anyNode().Client}
 	r.client.Name = "the replica"
@@ -87,6 +85,7 @@ func followToRegistry(s *simulation) bool {
 	s.sleep(s.duration(5 * time.Second))
 	runConcurrentClients(s)
 	s.heal()
+	s.mustPush(s.nextImage())
 
 	began := s.tags.now()
 	healed := time.Now()

@@ -13,12 +13,15 @@ import (
 	"pier/images/remote"
 	"pier/images/transfer"
 	"pier/internal/logqueue"
+	"pier/internal/oci"
 	"pier/internal/wait"
 )
 
 const (
 	// pollInterval is how often Follow asks for new events. Unlike a stream, each response proves that nothing was missed.
 	pollInterval = 2 * time.Second
+	// emptyInterval replaces Options.Every while the patterns match nothing.
+	emptyInterval = 30 * time.Second
 	// reposAtOnce is how many repositories are copied at a time.
 	reposAtOnce = 4
 	// firstPause is how long no attempt starts after either registry has failed as a whole. The pause doubles with each
@@ -38,7 +41,8 @@ type Options struct {
 	// OnAttempt receives the result of each attempt that has copied something or left something out.
 	OnAttempt func(Attempt)
 	// OnCurrent receives a time before which all changes are known to have reached the destination. It is the Unix
-	// epoch until the first comparison of all images is complete. Images that a signature policy holds back don't count.
+	// epoch until the first comparison of all images is complete. It stands still while the patterns match nothing. Images
+	// that a signature policy holds back don't count, nor does a change without an event before a comparison.
 	OnCurrent func(time.Time)
 	// Warn reports a failure of either registry.
 	Warn func(text string)
@@ -65,6 +69,8 @@ type follower struct {
 	cursor    string    // the position in the source's events, or "" if it isn't known
 	seenUntil time.Time // All changes before this time are in the queue, or have been copied.
 	nextPass  time.Time // when all images are compared again
+	// selectsNothing is set if no pattern matched a repository at the last comparison.
+	selectsNothing bool
 
 	pause       time.Duration
 	pausedUntil time.Time
@@ -74,7 +80,7 @@ type follower struct {
 type ending struct {
 	task   *task
 	result transfer.Result
-	failed []string // the tags and digests to try again, or wholeRepository
+	failed []string // the tags to try again, or wholeRepository
 	err    error    // why the attempt has ended early
 }
 
@@ -135,6 +141,9 @@ func (f *follower) run(ctx context.Context) error {
 		case <-poll.C:
 			err := f.poll(ctx)
 			if isRejection(err) {
+				err = f.poll(ctx) // This tries the credentials themselves, instead of an earlier token.
+			}
+			if isRejection(err) {
 				return err
 			}
 			if err != nil {
@@ -184,32 +193,46 @@ func (f *follower) poll(ctx context.Context) error {
 		f.cursor = page.Next
 	}
 
-	// A routine comparison is no sign that the destination is behind, unless it can't even begin.
+	// A routine comparison is no sign that the destination is behind, unless the last one found nothing.
 	if !start.Before(f.nextPass) {
-		if err := f.addAll(ctx, time.Time{}); err != nil {
+		var since time.Time
+		if f.selectsNothing {
+			since = f.seenUntil
+		}
+
+		if err := f.addAll(ctx, since); err != nil {
 			return err
 		}
 	}
 
-	f.seenUntil = start
+	// An empty list proves nothing, because the account may have lost its permissions.
+	if !f.selectsNothing {
+		f.seenUntil = start
+	}
 	return nil
 }
 
 // addAll makes all selected repositories due. since is like task.since.
 func (f *follower) addAll(ctx context.Context, since time.Time) error {
-	repos, err := f.replicator.Repositories(ctx)
+	repos, unmatched, err := f.replicator.Repositories(ctx)
 	if err != nil {
 		return err
-	}
-
-	if isFirst := f.nextPass.IsZero(); isFirst && len(repos) == 0 {
-		f.Warn("the patterns match no repository yet that this account may pull")
 	}
 
 	for _, repo := range repos {
 		f.queue.add(repo, wholeRepository, since)
 	}
+	for _, note := range unmatched {
+		if f.warnings.Allow(note.Image) {
+			f.Warn(note.Image + ": " + note.Text)
+		}
+	}
+
+	f.selectsNothing = len(unmatched) == len(f.Patterns)
 	f.nextPass = time.Now().Add(f.Every)
+	if f.selectsNothing {
+		f.nextPass = time.Now().Add(min(f.Every, emptyInterval))
+	}
 	return nil
 }
 
@@ -268,7 +291,7 @@ func (f *follower) attempt(ctx context.Context, t *task) ending {
 
 	e.result, e.err = f.replicator.CopyRepository(ctx, t.repo, t.changed(), func(outcome transfer.Outcome) {
 		if outcome.Err != nil && !isHeldBack(outcome.Err) {
-			e.failed = append(e.failed, referenceOf(outcome.Name))
+			e.failed = append(e.failed, retryOf(outcome.Name))
 		}
 	})
 	return e
@@ -281,12 +304,16 @@ func isHeldBack(err error) bool {
 	return ok && refusal.Rule == "signers"
 }
 
-// referenceOf returns the tag or the digest in the name of a failure, or wholeRepository if it has neither.
-func referenceOf(name string) string {
-	if i := strings.IndexAny(name, ":@"); i >= 0 {
-		return name[i+1:]
+// retryOf returns the reference that repeats the work of a failure. Only an ordinary tag stands for itself, because
+// anything else may have been reached through several images, whose tags can move in the meantime.
+func retryOf(name string) string {
+	_, tag, hasTag := strings.Cut(name, ":")
+	_, isAttachment := fsm.SubjectOfTag(oci.Tag(tag))
+
+	if !hasTag || isAttachment || strings.Contains(name, "@") {
+		return wholeRepository
 	}
-	return wholeRepository
+	return tag
 }
 
 func (f *follower) finish(ctx context.Context, e ending) {

@@ -22,8 +22,8 @@ type task struct {
 	repo string
 	// references holds the tags and digests to look at, or wholeRepository.
 	references map[string]bool
-	// since is the time from which the destination may lack something that the task brings. It is zero for a routine
-	// comparison.
+	// since is the time from which the destination may lack something that the task brings. It is zero until a
+	// routine comparison begins.
 	since time.Time
 }
 
@@ -117,6 +117,7 @@ func (q *queue) take() *task {
 		if t := q.due[repo]; t != nil {
 			delete(q.due, repo)
 			q.running[repo] = t
+			t.since = cmp.Or(t.since, time.Now())
 			return t
 		}
 	}
@@ -139,7 +140,7 @@ func (q *queue) finish(t *task, failed []string) {
 		delay := min(max(2*last.delay, firstRetry), longestRetry)
 
 		// An image that has failed before has been missing since then, whichever other work its task had.
-		next[reference] = &retry{since: cmp.Or(last.since, t.since, time.Now()), delay: delay, at: time.Now().Add(delay)}
+		next[reference] = &retry{since: cmp.Or(last.since, t.since), delay: delay, at: time.Now().Add(delay)}
 	}
 
 	q.retries[t.repo] = next
@@ -154,7 +155,7 @@ func (q *queue) putBack(t *task) {
 	delete(q.running, t.repo)
 
 	for reference := range t.references {
-		q.add(t.repo, reference, cmp.Or(t.since, time.Now()))
+		q.add(t.repo, reference, t.since)
 	}
 }
 

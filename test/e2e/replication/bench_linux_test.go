@@ -140,7 +140,7 @@ func BenchmarkMemoryForLargeLayer(b *testing.B) {
 		j.kill()
 
 		peak = max(peak, used)
-		compare(s, to, img.Repo, noReports)
+		compare(s, to, img.Repo, exceptions{})
 	}
 
 	b.ReportMetric(0, "ns/op")

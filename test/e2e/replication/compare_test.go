@@ -21,20 +21,27 @@ func digestsIn(t testing.TB, index ggcr.ImageIndex) (digests []digest.Digest) {
 	return digests
 }
 
+// exceptions names the referrers in which the two sides may differ.
+type exceptions struct {
+	// mayLinger holds the reports, which stay at the destination after the source has replaced them.
+	mayLinger map[digest.Digest]bool
+	// mayBeLate holds the reports that may have caused no event, and then wait for the next comparison.
+	mayBeLate map[digest.Digest]bool
+}
+
 // comparison checks that a destination has what the source has, and counts what it has found.
 type comparison struct {
 	t        testing.TB
 	from, to repository
-	// isReport says which referrers may linger at the destination after the source has replaced them.
-	isReport func(digest.Digest) bool
+	exceptions
 
 	tags, signatureTags, referrers int
 }
 
 // compare checks every selected tag of a repository, with its platforms and all their attachments.
-func compare(s *source, d *destination, repo string, isReport func(digest.Digest) bool) comparison {
+func compare(s *source, d *destination, repo string, allowed exceptions) comparison {
 	s.t.Helper()
-	c := comparison{t: s.t, from: s.repository(repo), to: d.repository(repo), isReport: isReport}
+	c := comparison{t: s.t, from: s.repository(repo), to: d.repository(repo), exceptions: allowed}
 
 	for _, tag := range c.from.tags() {
 		if strings.HasPrefix(tag, "v") && c.compareTag(tag) {
@@ -78,17 +85,17 @@ func (c *comparison) compareManifest(d digest.Digest) {
 	got := c.to.referrers(d)
 
 	for _, referrer := range want {
-		if !slices.Contains(got, referrer) {
+		switch {
+		case slices.Contains(got, referrer):
+			c.referrers++
+			c.compareManifest(referrer)
+		case !c.mayBeLate[referrer]:
 			c.t.Errorf("%s@%s has the referrers %v, want %s among them", c.to.name, d, got, referrer)
-			continue
 		}
-
-		c.referrers++
-		c.compareManifest(referrer)
 	}
 
 	for _, referrer := range got {
-		if !slices.Contains(want, referrer) && !c.isReport(referrer) {
+		if !slices.Contains(want, referrer) && !c.mayLinger[referrer] {
 			c.t.Errorf("%s@%s has the referrer %s, which the source lacks", c.to.name, d, referrer)
 		}
 	}

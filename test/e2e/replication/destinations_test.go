@@ -3,7 +3,6 @@
 package replication
 
 import (
-	"crypto"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
@@ -24,7 +23,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-jose/go-jose/v4"
 	"github.com/golang-jwt/jwt/v5"
 	"golang.org/x/crypto/bcrypt"
 
@@ -162,11 +160,12 @@ func (d *destination) issueToken(w http.ResponseWriter, r *http.Request) {
 		access = append(access, map[string]any{"type": parts[0], "name": parts[1], "actions": actions})
 	}
 
-	keyID, _ := (&jose.JSONWebKey{Key: d.ca.PublicKey}).Thumbprint(crypto.SHA256)
 	token := jwt.NewWithClaims(jwt.SigningMethodES256, jwt.MapClaims{
 		"iss": tokenIssuer, "aud": tokenIssuer, "sub": user, "exp": time.Now().Add(time.Minute).Unix(), "access": access,
 	})
-	token.Header["kid"] = base64.RawURLEncoding.EncodeToString(keyID)
+
+	// A key ID wouldn't do, because Distribution 3.1 computes a wrong thumbprint for one in 128 keys.
+	token.Header["x5c"] = []string{base64.StdEncoding.EncodeToString(d.ca.Raw)}
 
 	signed, _ := token.SignedString(d.ca.Key)
 	_ = json.NewEncoder(w).Encode(map[string]any{"token": signed, "expires_in": 60})

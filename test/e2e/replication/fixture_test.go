@@ -140,10 +140,16 @@ func (s *source) push(img harness.Image) harness.Image {
 	return img
 }
 
+// newReport returns a report with a new finding. A rescan with the same findings causes no event.
+func newReport(img harness.Image) harness.Image {
+	const format = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"CVE-%x","severity":"Low"}}]}`
+	return harness.NewAttachment(img, "application/vnd.grype.report+json", fmt.Appendf(nil, format, image.RandomBytes(8)))
+}
+
 // rescan attaches a report that replaces the last one.
 func (s *source) rescan(img harness.Image) harness.Image {
 	s.t.Helper()
-	report := harness.NewReport(img)
+	report := newReport(img)
 	must(s.t, s.as("scanner", s.Nodes[0]).Push(report))
 	return report
 }

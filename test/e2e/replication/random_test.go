@@ -30,10 +30,12 @@ const (
 	operationsPerPhase = 15
 )
 
-var (
-	repos = []string{"team/app", "team/web"}
-	tags  = []string{"v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8", "dev", "test"}
-)
+var repos = []string{"team/app", "team/web"}
+
+// anyTag returns one of enough tags that many images stay, and few enough that tags often move.
+func anyTag(random *rand.Rand) string {
+	return fmt.Sprint(pick(random, []string{"v", "v", "v", "v", "dev"}), random.IntN(20))
+}
 
 func TestRandomKillsLeaveTheDestinationComplete(t *testing.T) {
 	seed, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
@@ -52,7 +54,8 @@ func TestRandomKillsLeaveTheDestinationComplete(t *testing.T) {
 
 func runRandomKills(t *testing.T, seed uint64, s *source, d *destination) {
 	random := rand.New(rand.NewPCG(seed, 0))
-	w := &workload{source: s, key: cosign.NewKey(), succeeded: map[string]int{}, reports: map[digest.Digest]bool{}}
+	w := &workload{source: s, key: cosign.NewKey(), succeeded: map[string]int{}}
+	w.exceptions = exceptions{mayLinger: map[digest.Digest]bool{}, mayBeLate: map[digest.Digest]bool{}}
 
 	var clients sync.WaitGroup
 	ctx, stopClients := context.WithCancel(t.Context())
@@ -88,9 +91,21 @@ func runRandomKills(t *testing.T, seed uint64, s *source, d *destination) {
 	clients.Wait()
 	j.catchUp()
 
+	// So far, the last changes have depended on their events. A comparison must then bring the other reports too.
+	for _, repo := range repos {
+		compare(s, d, repo, w.exceptions)
+	}
+	if t.Failed() {
+		events, _ := s.Nodes[0].Pier(t.Context(), "audit", "events", "--since", "1h", "-o", "json")
+		t.Fatalf("the last job printed:\n%s\nthe source has the events:\n%s", j.output(), events)
+	}
+
+	j.kill()
+	s.follow(d, pick(random, s.Nodes)).catchUp()
+
 	var total comparison
 	for _, repo := range repos {
-		found := compare(s, d, repo, func(d digest.Digest) bool { return w.reports[d] })
+		found := compare(s, d, repo, exceptions{mayLinger: w.mayLinger})
 		total.tags += found.tags
 		total.signatureTags += found.signatureTags
 		total.referrers += found.referrers
@@ -112,9 +127,9 @@ type workload struct {
 
 	mu        sync.Mutex
 	images    []harness.Image
-	reports   map[digest.Digest]bool
 	succeeded map[string]int
 	total     int
+	exceptions
 }
 
 // operation changes the source through one node. img is one of the recently pushed images.
@@ -181,7 +196,7 @@ func (w *workload) awaitOperations() {
 
 func (w *workload) pushNew(random *rand.Rand, via *process.Node, _ harness.Image) error {
 	build := pick(random, []func(string, string, ...int) harness.Image{harness.NewImage, harness.NewMultiPlatformImage})
-	img := build(pick(random, repos), pick(random, tags), random.IntN(1<<20))
+	img := build(pick(random, repos), anyTag(random), random.IntN(1<<20))
 
 	if err := w.as("ci", via).Push(img); err != nil {
 		return err
@@ -194,7 +209,7 @@ func (w *workload) pushNew(random *rand.Rand, via *process.Node, _ harness.Image
 }
 
 func (w *workload) retag(random *rand.Rand, via *process.Node, img harness.Image) error {
-	img.Tag = pick(random, tags)
+	img.Tag = anyTag(random)
 	return w.as("ci", via).PushManifests(img)
 }
 
@@ -214,10 +229,16 @@ func (w *workload) sign(random *rand.Rand, via *process.Node, img harness.Image)
 }
 
 func (w *workload) attachReport(random *rand.Rand, via *process.Node, img harness.Image) error {
+	hasFindings := random.IntN(2) == 0
+
 	report := harness.NewReport(anyPart(random, img))
+	if hasFindings {
+		report = newReport(anyPart(random, img))
+	}
 
 	w.mu.Lock()
-	w.reports[report.Digest] = true
+	w.mayLinger[report.Digest] = true
+	w.mayBeLate[report.Digest] = !hasFindings
 	w.mu.Unlock()
 
 	return w.as("scanner", via).Push(report)
@@ -226,7 +247,7 @@ func (w *workload) attachReport(random *rand.Rand, via *process.Node, img harnes
 // remove deletes a tag or an image. A deleted image is never used again, because its signatures stay in the trash,
 // whereas the destination keeps them.
 func (w *workload) remove(random *rand.Rand, via *process.Node, img harness.Image) error {
-	reference := pick(random, []string{pick(random, tags), pick(random, tags), img.Digest.String()})
+	reference := pick(random, []string{anyTag(random), anyTag(random), img.Digest.String()})
 
 	if reference == img.Digest.String() {
 		w.mu.Lock()

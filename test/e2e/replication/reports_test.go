@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/images/transfer"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
@@ -44,8 +42,6 @@ func TestReplicationToRealRegistries(t *testing.T) {
 		})
 	}
 }
-
-func noReports(digest.Digest) bool { return false }
 
 // export runs the command once, and returns its result.
 func (s site) export(wantExit int, flags ...string) transfer.Result {
@@ -92,10 +88,10 @@ func (s site) copyAllTagsOldestFirst() harness.Image {
 		s.t.Errorf("the tags arrived in the order %q, want %q", arrived, tags)
 	}
 
-	if found := compare(s.source, s.to, "team/app", noReports); found.tags != len(tags) || found.referrers == 0 {
+	if found := compare(s.source, s.to, "team/app", exceptions{}); found.tags != len(tags) || found.referrers == 0 {
 		s.t.Errorf("the comparison found %d tags and %d referrers, want %d and some", found.tags, found.referrers, len(tags))
 	}
-	compare(s.source, s.to, "team/web", noReports)
+	compare(s.source, s.to, "team/web", exceptions{})
 	return release
 }
 
@@ -138,7 +134,7 @@ func (s site) reportUncreatedRepository() {
 	if !isNamed || !strings.Contains(result.Failures[0].Reason, "the repository doesn't exist") {
 		s.t.Errorf("the failures are %+v, want the one image with the destination's reason", result.Failures)
 	}
-	compare(s.source, s.to, "team/web", noReports)
+	compare(s.source, s.to, "team/web", exceptions{})
 
 	_, err := s.Nodes[0].Pier(s.t.Context(), "repo", "rm", "team/uncreated", "--yes")
 	must(s.t, err)
@@ -157,7 +153,7 @@ func (s site) overwriteTag() {
 	s.wantNoWrites("the dry run")
 
 	s.export(0)
-	compare(s.source, s.to, "team/web", noReports)
+	compare(s.source, s.to, "team/web", exceptions{})
 }
 
 // A late signature must pass the filter for tags (#17479).
@@ -174,7 +170,7 @@ func (s site) copyLateSignatures(j *job, release harness.Image) {
 	if requests := s.to.takeRequests("HEAD /v2/acme/web", "GET /v2/acme/web"); len(requests) > 0 {
 		s.t.Errorf("the signatures caused the requests %q, want none for another repository", requests)
 	}
-	if found := compare(s.source, s.to, "team/app", noReports); found.signatureTags == 0 {
+	if found := compare(s.source, s.to, "team/app", exceptions{}); found.signatureTags == 0 {
 		s.t.Error("the comparison found no signature tag, want one")
 	}
 }
@@ -202,7 +198,7 @@ func (s site) outlastOutage(j *job, release harness.Image) {
 	j.catchUp()
 	j.awaitOutput("acme/app:v4 added")
 
-	compare(s.source, s.to, "team/app", noReports)
+	compare(s.source, s.to, "team/app", exceptions{})
 	if slices.Contains(s.to.repository("team/app").referrers(release.Digest), replaced.Digest) {
 		s.t.Error("the destination got the replaced report, want only the current one")
 	}

@@ -257,8 +257,7 @@ func TestSlowUploadOutlastsTheTimeoutWhileItProgresses(t *testing.T) {
 		img := s.push(harness.NewImage("app", "1", 8<<20))
 
 		s.to.fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-			body, _ := io.ReadAll(&slowReader{site: s, from: r.Body})
-			r.Body = io.NopCloser(bytes.NewReader(body))
+			r.Body = io.NopCloser(&slowReader{site: s, from: r.Body})
 			next.ServeHTTP(w, r)
 		}, "PUT", "/blobs/"))
 
@@ -378,6 +377,49 @@ func TestFallbackTagOfTheSourceIsMerged(t *testing.T) {
 		s.copy(selecting("app"))
 		if writes := writesIn(s.to.takeRequests()); len(writes) > 0 {
 			s.T.Errorf("the second run sent %q, want no writes", writes)
+		}
+	})
+}
+
+func TestImagesThatAreTaggedWithADigestArriveUnchanged(t *testing.T) {
+	withSite(t, func(s *site) {
+		own := newImage("app", "")
+		images := []harness.Image{
+			s.push(withTag(own, fallbackTag(own))),
+			s.push(newImage("app", fallbackTag(newImage("", "")))),
+			s.push(harness.NewMultiPlatformImage("app", fallbackTag(newImage("", "")), 100)),
+		}
+
+		s.copy(selecting("app"))
+		s.wantImages(images...)
+	})
+}
+
+func TestAttachmentTagsStayBehindWithTheirImage(t *testing.T) {
+	withSite(t, func(s *site) {
+		key := cosign.NewKey()
+
+		replaced := s.push(newImage("app", "1"))
+		oldSignature := s.push(imageOf("app", key.SignWithTag(replaced.Digest)))
+		s.push(newImage("app", "1"))
+		apart := s.push(imageOf("signatures", key.SignWithTag(replaced.Digest)))
+
+		s.copy(selecting("**"))
+		s.wantImages(apart)
+		s.wantAbsent(withTag(replaced, replaced.Digest.String()), oldSignature)
+	})
+}
+
+func TestPatternThatMatchesNothingIsNamed(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.useRobots("pull:team/**")
+		s.push(newImage("team/app", "1"))
+		s.push(newImage("other/app", "1"))
+
+		patterns := selecting("team/**", "taem/**", "other/app", "team/typo")
+		result := s.copy(patterns, "other/app no pull permission", "team/typo lacks this repository")
+		if len(result.Notes) != 1 || result.Notes[0].Image != "taem/**" {
+			s.T.Errorf("the notes are %v, want one about the mistyped pattern", result.Notes)
 		}
 	})
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
-	"log"
 	"net/http"
 	"slices"
 	"strings"
@@ -13,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -36,6 +33,7 @@ type site struct {
 	// source pushes to the cluster, and api is the client with which the replication reads.
 	source *harness.Client
 	api    *client.Client
+	login  client.Login
 	to     *destination
 }
 
@@ -47,7 +45,7 @@ func withSite(t *testing.T, test func(s *site)) {
 func newSite(c *harness.Cluster) *site {
 	s := &site{Cluster: c, source: c.Nodes[0].Client, api: c.Nodes[0].Control()}
 
-	s.to = &destination{registry: registry.New(registry.Logger(log.New(io.Discard, "", 0)))}
+	s.to = &destination{registry: upstream.NewWritable()}
 	s.to.url = s.serve(s.to)
 	s.to.client = s.clientOf(s.serve(s.to.registry))
 	return s
@@ -207,8 +205,8 @@ func (s *site) useRobots(grants ...string) {
 	x := s.Nodes[0]
 	s.source = x.As(ociclient.Basic("ci", addRobot(s.Cluster, x, "ci", "push:**")))
 
-	login := client.Login{Robot: "replicator", Token: addRobot(s.Cluster, x, "replicator", grants...)}
-	s.api = client.New(client.Options{Server: x.URL(), Login: login, Dial: s.DialContext})
+	s.login = client.Login{Robot: "replicator", Token: addRobot(s.Cluster, x, "replicator", grants...)}
+	s.api = client.New(client.Options{Server: x.URL(), Login: s.login, Dial: s.DialContext})
 }
 
 func (s *site) connect(ctx context.Context) (*remote.Client, error) {

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -142,11 +144,11 @@ func TestOutageHealsAlthoughItsEventsNameLostContent(t *testing.T) {
 		s.to.fail(hangUp)
 		start := time.Now()
 
-		s.Must(scanner.Push(harness.NewReport(scanned)))
+		s.Must(scanner.Push(reportOf(scanned, "CVE-1")))
 		deleted := s.push(newImage("app", "deleted"))
 		j.wantBehind(start)
 
-		report := harness.NewReport(scanned)
+		report := reportOf(scanned, "CVE-2")
 		s.Must(scanner.Push(report))
 		deletion := client.DeleteRequest{Repository: "app", Digest: deleted.Digest.String()}
 		s.Must(client.DeleteImages.Run(ctx, s.Nodes[0].Control(), deletion))
@@ -161,8 +163,156 @@ func TestOutageHealsAlthoughItsEventsNameLostContent(t *testing.T) {
 	})
 }
 
+func reportOf(img harness.Image, finding string) harness.Image {
+	const format = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":%q,"severity":"Low"}}]}`
+	return harness.NewAttachment(img, "application/vnd.grype.report+json", fmt.Appendf(nil, format, finding))
+}
+
+func TestAttachmentsArriveHoweverTheirImageIsReached(t *testing.T) {
+	withSite(t, func(s *site) {
+		key := cosign.NewKey()
+
+		pinned := harness.NewMultiPlatformImage("pinned", "", 100)
+		pinned = s.push(withTag(pinned, pinned.Digest.String()))
+
+		// Cosign 2 attaches an SBOM under a tag, and signs that in turn.
+		tagged := s.push(newImage("app", "v1"))
+		sbomTag := s.push(newImage("app", fallbackTag(tagged)+".sbom"))
+
+		// An import from Distribution has left a fallback tag that lists a referrer.
+		listed := s.push(newSBOM(tagged))
+		s.Must(s.source.PutManifest("app", fallbackTag(tagged), v1.MediaTypeImageIndex, listOf(listed)))
+
+		j := s.follow("app:v*", "pinned@"+pinned.Digest.String())
+		j.catchUp()
+
+		for _, attachment := range []harness.Image{
+			newSBOM(platformOf(pinned)),
+			imageOf("app", key.SignWithTag(sbomTag.Digest)),
+			imageOf("app", key.Sign(listed.Digest)),
+		} {
+			s.push(attachment)
+			j.catchUp()
+			s.wantImages(attachment)
+		}
+
+		// A failure must stay due, although no selected tag leads to the attachment.
+		refused := newSBOM(pinned)
+		s.to.fail(upstream.Only(upstream.Status(500), "PUT", refused.Digest.String()))
+		s.push(refused)
+		j.wantBehind(time.Now())
+
+		s.to.fail(nil)
+		j.catchUp()
+		s.wantReferrers(pinned, refused)
+	})
+}
+
+func TestAttachmentArrivesForAnImageWithTooManyTagsToList(t *testing.T) {
+	tier.Full(t)
+	withSite(t, func(s *site) {
+		img := s.push(newImage("app", "v1"))
+		for batch := range 10 {
+			request := client.SetTagsRequest{Repository: "app", Digest: img.Digest.String()}
+			for i := range 100 {
+				request.Tags = append(request.Tags, fmt.Sprint("build-", batch, "-", i))
+			}
+			s.Must(client.SetTags.Run(s.T.Context(), s.api, request))
+		}
+
+		j := s.follow("app:v*")
+		j.catchUp()
+
+		sbom := s.push(newSBOM(img))
+		j.catchUp()
+		s.wantReferrers(img, sbom)
+	})
+}
+
+func TestJobThatMayPullNothingIsNotCurrent(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.useRobots("pull:team/**")
+		s.push(newImage("team/app", "1"))
+
+		j := s.followEvery(10*time.Second, "team/**")
+		j.catchUp()
+
+		grant := client.Grant{Subject: "replicator", Right: "pull", Pattern: "team/**"}
+		s.Must(client.RevokeGrant.Run(s.T.Context(), s.Nodes[0].Control(), grant))
+		img := s.push(newImage("team/app", "2"))
+		j.wantBehind(time.Now().Add(15 * time.Second))
+
+		s.Must(client.AddGrant.Run(s.T.Context(), s.Nodes[0].Control(), grant))
+		j.catchUp()
+		s.wantImages(img)
+	})
+}
+
+func TestDownloadThatStallsIsRepeated(t *testing.T) {
+	tier.Full(t)
+	withSite(t, func(s *site) {
+		img := s.push(newImage("app", "1"))
+
+		var hasStalled atomic.Bool
+		s.interceptSource(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			if hasStalled.Swap(true) {
+				next.ServeHTTP(w, r)
+				return
+			}
+
+			fmt.Fprint(w, "x")
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}, "GET", "/blobs/"))
+
+		j := s.follow("app")
+		s.Within(3*time.Minute, "the download is repeated", func() bool { return s.to.client.Pull(img) == nil })
+		if !j.hasNamed("app:1", "sent nothing") {
+			s.T.Errorf("the job named the failures %v, want the image whose download stalled", j.failures)
+		}
+	})
+}
+
+func TestUnavailableRepositoryDelaysNoOther(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.to.fail(upstream.Only(upstream.Status(503), "/v2/busy/"))
+		s.push(newImage("busy", "1"))
+		s.follow("**")
+
+		s.pass(8 * time.Second)
+		img := s.push(newImage("app", "1"))
+		s.pass(3 * time.Second)
+		s.wantImages(img)
+	})
+}
+
+func TestJobReplacesATokenThatTheSourceRefuses(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.useRobots("pull:**")
+		s.push(newImage("base", "1"))
+
+		var lastToken, refusedToken atomic.Value
+		s.interceptSource(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			lastToken.Store(r.Header.Get("Authorization"))
+			if refusedToken.Load() == r.Header.Get("Authorization") {
+				r.Header.Set("Authorization", "Bearer from-before-a-restore")
+			}
+			next.ServeHTTP(w, r)
+		}, "/events"))
+
+		j := s.follow("**")
+		j.catchUp()
+		refusedToken.Store(lastToken.Load())
+
+		img := s.push(newImage("app", "1"))
+		j.catchUp()
+		s.wantImages(img)
+	})
+}
+
 func TestFailedImageIsNamedAndRetriedWhileOthersArrive(t *testing.T) {
 	withSite(t, func(s *site) {
+		s.push(newImage("base", "1"))
 		j := s.follow("**")
 		j.catchUp()
 
@@ -198,6 +348,7 @@ func TestFailedImageIsNamedAndRetriedWhileOthersArrive(t *testing.T) {
 
 func TestHungUploadDelaysNoOtherRepository(t *testing.T) {
 	withSite(t, func(s *site) {
+		s.push(newImage("base", "1"))
 		j := s.follow("**")
 		j.catchUp()
 
@@ -241,6 +392,7 @@ func TestJobOnACutOffNodeIsNotCurrent(t *testing.T) {
 	tier.Full(t)
 	bubble.Test(t, func(t *testing.T) {
 		s := newSite(harness.Start(t, 3))
+		s.Whole(s.push(newImage("base", "1")))
 		j := s.follow("**")
 		j.catchUp()
 
@@ -263,12 +415,16 @@ func (s *site) interceptSource(fault upstream.Fault) {
 	proxy := httputil.NewSingleHostReverseProxy(target)
 	proxy.Transport = s.source.HTTP.Transport
 
-	handler := func(w http.ResponseWriter, r *http.Request) { fault(w, r, proxy) }
-	s.api = client.New(client.Options{Server: s.serve(http.HandlerFunc(handler)), Dial: s.DialContext})
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		r.Header["X-Forwarded-For"] = nil // The node would refuse a login through an unknown proxy.
+		fault(w, r, proxy)
+	}
+	s.api = client.New(client.Options{Server: s.serve(http.HandlerFunc(handler)), Login: s.login, Dial: s.DialContext})
 }
 
 func TestLostEventIsMadeUpForByTheNextComparison(t *testing.T) {
 	withSite(t, func(s *site) {
+		s.push(newImage("base", "1"))
 		s.interceptSource(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 			fmt.Fprint(w, `{"events":[],"next":"1"}`)
 		}, "/events"))
@@ -285,6 +441,7 @@ func TestLostEventIsMadeUpForByTheNextComparison(t *testing.T) {
 
 func TestGapInTheEventsCausesAComparison(t *testing.T) {
 	withSite(t, func(s *site) {
+		s.push(newImage("base", "1"))
 		var hasGap atomic.Bool
 		s.interceptSource(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			after := r.URL.Query().Get("after")
@@ -328,8 +485,10 @@ func TestUnsignedImageWaitsForItsSignature(t *testing.T) {
 		key := cosign.NewKey()
 		requireSignatures(s.Cluster, s.Nodes[0], key)
 		private := s.push(newImage("other/app", "v1"))
+		s.push(newImage("team/app", "v0"))
 
 		j := s.follow("**")
+		j.catchUp()
 		img := s.push(harness.NewMultiPlatformImage("team/app", "v1", 100))
 		alias := s.push(withTag(img, "stable"))
 
@@ -350,6 +509,7 @@ func TestUnsignedImageWaitsForItsSignature(t *testing.T) {
 func TestRenamedAndRestoredRepositoriesArrive(t *testing.T) {
 	withSite(t, func(s *site) {
 		ctx := s.T.Context()
+		s.push(newImage("prod/base", "1"))
 		draft := s.push(newImage("draft/app", "1"))
 		deleted := s.push(newImage("prod/old", "1"))
 		s.Must(client.DeleteRepository.Run(ctx, s.api, client.RepositoryName{Repository: "prod/old"}))
@@ -399,6 +559,7 @@ func TestOppositeJobsComeToRest(t *testing.T) {
 func TestJobEndsWhenTheSourceRejectsItsCredentials(t *testing.T) {
 	withSite(t, func(s *site) {
 		s.useRobots("pull:**")
+		s.push(newImage("base", "1"))
 		j := s.follow("**")
 		j.catchUp()
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"log"
 	"net/http"
 	"net/url"
 	"os"
@@ -14,7 +13,6 @@ import (
 	"sync"
 	"testing/fstest"
 
-	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
@@ -23,6 +21,7 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/upstream"
 )
 
 // action is something that the user tries. It returns nil only if it has had its effect. The names of actions end in
@@ -370,7 +369,7 @@ func replicate(tr *trial) error {
 	var mu sync.Mutex
 	var received []byte
 
-	destination := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	destination := upstream.NewWritable()
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		mu.Lock()

@@ -29,7 +29,7 @@ func serveMetrics(address, destination string) (*metricsServer, error) {
 
 	current := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "pier_export_current_timestamp_seconds",
-		Help: "Unix time before which all changes have reached the destination of `pier export --follow`; 0 at first.",
+		Help: "Unix time before which all announced changes have reached the destination of an export; 0 at first.",
 
 		ConstLabels: prometheus.Labels{"destination": destination},
 	})

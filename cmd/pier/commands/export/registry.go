@@ -52,6 +52,10 @@ func (o *exportOptions) exportToRegistry(url string) error {
 
 	err = o.Print(result, func(w io.Writer) {
 		cli.PrintCopied(w, result, o.DryRun)
+		if result.Untagged > 0 {
+			fmt.Fprintf(w, "%s; the destination's own rules may remove images without a tag\n",
+				cli.Outcome(cli.Counted(result.Untagged, "untagged image"), "included", o.DryRun))
+		}
 		if o.DryRun {
 			fmt.Fprintln(w, "nothing was changed (--dry-run)")
 		}
