@@ -164,8 +164,10 @@ func (p *Replicator) scopeOf(ctx context.Context, repo string, changed []string)
 		if slices.ContainsFunc(tags.OfIndexes, isSelected) {
 			s.platforms = append(s.platforms, tags.Image)
 		}
+	}
 
-		// No tag says what belongs to the images that are selected by digest.
+	// No tag says which attachments belong to the images that are selected by digest.
+	if len(isVisited) > 0 {
 		for _, pinned := range p.options.pinned()[repo] {
 			s.references[pinned.String()] = true
 		}
