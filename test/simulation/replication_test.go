@@ -39,9 +39,17 @@ func (s *simulation) newReplica() replica {
 // exportToRegistry moves a tag, and copies the main repository through any node. Faults may make the copy fail, but it
 // must neither deliver an outdated image, nor leave one out without saying so.
 func exportToRegistry(s *simulation) bool {
-	pushImage(s)
 	r := s.newReplica()
 	via := s.anyNode()
+
+	img := s.nextImage()
+	_ = s.push(via, img)
+
+	// Sometimes the node misses the next push of the tag.
+	if others := without(s.running(), via); len(others) > 0 && s.oneIn(2) {
+		s.cutLinksBetween([]*node{via}, without(s.nodes, via))
+		_ = s.push(pick(s, others), s.anyImage(img.Repo, img.Tag))
+	}
 
 	ctx, cancel := context.WithTimeout(s.t.Context(), retryTimeout)
 	defer cancel()
