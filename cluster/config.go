@@ -148,7 +148,7 @@ type Stats struct {
 	FetchStalls bool `json:",omitempty"`
 	// ReadsFail is true if the node can't read some of the blob files on its disk.
 	ReadsFail bool `json:",omitempty"`
-	// CatchingUp is true until the node has caught up after its start. Version 0.3.0 doesn't report it.
+	// CatchingUp is true until the node has caught up after its start.
 	CatchingUp bool `json:",omitempty"`
 
 	// StateBytes is the size of the state file.
@@ -175,7 +175,7 @@ type Stats struct {
 	BucketPaused bool `json:",omitempty"`
 
 	// VirtualIPs says whether the node's machine holds the virtual IP address that the node is configured with. It is
-	// empty if there is no such address, and nil if the node can't tell or runs version 0.3.0.
+	// empty if there is no such address, and nil if the node can't tell.
 	VirtualIPs map[string]bool `json:",omitzero"`
 }
 

@@ -74,8 +74,7 @@ func (h *handover) replaceStalledLeader(ctx context.Context) {
 	}
 }
 
-// passes asks a voter to run a trial. Version 0.5.0 ignores the request, and so passes. That can't make the leadership
-// circle, because such a node never hands over for a stalled log.
+// passes asks a voter to run a trial.
 func (h *handover) passes(ctx context.Context, id model.NodeID, t trial) bool {
 	ctx, cancel := context.WithTimeout(ctx, t.Timeout+probeTimeout)
 	defer cancel()

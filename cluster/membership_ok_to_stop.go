@@ -255,7 +255,7 @@ func (n NodeStatus) obstacle() string {
 		return n.fault()
 	case n.LowOnSpace || n.Displaced > 0 || n.MissingBytes > n.Room:
 		return "has only " + units.FormatSize(n.Room) + " of free space"
-	case n.stallsFetching():
+	case n.FetchStalls:
 		return "makes no progress with the layers that it has to fetch"
 	}
 

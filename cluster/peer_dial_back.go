@@ -97,12 +97,6 @@ func (n *node) askToDialBack(ctx context.Context, id model.NodeID) (bool, error)
 	if err := n.peers.call(ctx, id, "status", statusRequest{DialBack: n.advertise}, &r); err != nil {
 		return false, err
 	}
-	if r.DialedBack != nil {
-		return *r.DialedBack, nil
-	}
 
-	// Version 0.5.0 ignores the request, so a fresh probe has to do.
-	var measured report
-	err := n.peers.call(ctx, id, "status", statusRequest{Measure: true}, &measured)
-	return !measured.Links[n.id].Silent, err
+	return r.DialedBack != nil && *r.DialedBack, nil
 }

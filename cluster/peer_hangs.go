@@ -31,7 +31,7 @@ func (p *peers) sendUnlessHung(connections http.RoundTripper, req *http.Request)
 			return
 		}
 
-		// A peer that can't tell, such as one with version 0.3.0, is left to the request's own timeout.
+		// A peer that doesn't respond is left to the request's own timeout.
 		var giveUp bool
 		_ = p.call(ctx, peer, "hangs", struct{}{}, &giveUp)
 		if giveUp {

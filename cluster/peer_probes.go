@@ -200,7 +200,7 @@ func (p *prober) maintainRoute(ctx context.Context, id model.NodeID) {
 	}
 
 	// Only a peer that probes this node would ever use a spare connection.
-	if _, isProbed := r.Links[p.node.id]; isProbed && r.Detours && !port.Detoured(id) {
+	if _, isProbed := r.Links[p.node.id]; isProbed && !port.Detoured(id) {
 		p.spareOffers.start(id, func() {
 			_ = port.OfferSpares(ctx, id) // The next response to a probe starts another attempt.
 			_ = wait.Sleep(ctx, watchfulProbeInterval)
@@ -213,8 +213,8 @@ func (p *prober) maintainRoute(ctx context.Context, id model.NodeID) {
 func (p *prober) helpersFor(ctx context.Context, target model.NodeID) []model.NodeID {
 	var helpers []model.NodeID
 	for _, id := range p.targets() {
-		r, _ := p.lastReport(ctx, id)
-		if id != target && r.Detours && !p.linkTo(id).Silent && !r.Links[target].Silent {
+		r, err := p.lastReport(ctx, id)
+		if id != target && err == nil && !p.linkTo(id).Silent && !r.Links[target].Silent {
 			helpers = append(helpers, id)
 		}
 	}

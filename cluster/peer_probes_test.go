@@ -31,8 +31,8 @@ func TestIdleFollowerSoonNoticesThatAPeerIsBack(t *testing.T) {
 	})
 }
 
-// A node asks for no tunnel through a peer with version 0.4.0, or to a peer that the others can't reach either.
-func TestHelpersMustSupportDetoursAndReachTheTarget(t *testing.T) {
+// A node asks for no tunnel to a peer that the others can't reach either.
+func TestHelpersMustRespondAndReachTheTarget(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestCluster(t).startNodes(3)
 		leader := waitLeader(t, nodes)
@@ -48,8 +48,8 @@ func TestHelpersMustSupportDetoursAndReachTheTarget(t *testing.T) {
 		wantHelpers("in a healthy cluster", 1)
 
 		synctest.Wait()
-		leader.cluster.prober.reports.Store(helper.ID(), report{})
-		wantHelpers("with an old version", 0)
+		leader.cluster.prober.reports.Delete(helper.ID())
+		wantHelpers("while the helper doesn't respond", 0)
 
 		followers[1].kill()
 		time.Sleep(idleProbeInterval + 3*watchfulProbeInterval)

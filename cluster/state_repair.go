@@ -26,8 +26,7 @@ import (
 const (
 	// stateCopyTimeout is how long another node may take to check and copy its state before it begins to send it.
 	stateCopyTimeout = 10 * time.Minute
-	// needsMajority takes the place of a needed index if only a majority's state will do. Version 0.3.0 sends no index,
-	// and ignores one that it receives.
+	// needsMajority takes the place of a needed index if only a majority's state will do.
 	needsMajority = 0
 )
 

@@ -90,7 +90,7 @@ type report struct {
 
 	// Links describes the node's connections to the voters and the storage nodes.
 	Links map[model.NodeID]peerstats.Link `json:",omitempty"`
-	// Detours is true if the node supports transport.ProtoDetour. Version 0.4.0 doesn't.
+	// Detours is always true. Nodes of version 0.6.0 take no detour through a node that doesn't say so.
 	Detours bool `json:",omitempty"`
 	// LostLeader is true if the node hasn't heard from a leader for a whole Raft timeout.
 	LostLeader bool `json:",omitempty"`
@@ -108,7 +108,7 @@ type report struct {
 	Stopping bool `json:",omitempty"`
 	// TrialFailed is the outcome of statusRequest.Trial.
 	TrialFailed bool `json:",omitempty"`
-	// DialedBack is the outcome of statusRequest.DialBack. Version 0.5.0 leaves it out.
+	// DialedBack is the outcome of statusRequest.DialBack.
 	DialedBack *bool `json:",omitempty"`
 
 	// Waits says what each drain, leave or removal running on the node is waiting for, keyed by the departing node. It is
@@ -250,10 +250,8 @@ func (n *node) reportWithStats(ctx context.Context, id model.NodeID) (report, er
 
 		r := n.ownReport()
 		r.Figures = stats
-		// This node knows best that it accepts no entries, and version 0.3.0 wouldn't find out by itself.
+		// The status counts on a member to commit pushes, which takes more than a vote.
 		r.Member = r.Member && n.hasAppliedBoot() && !r.DiskHangs
-		// Version 0.5.0 doesn't know the field Stopping, but must not count on this node either.
-		r.Member = r.Member && !r.Stopping
 		r.Waits = n.waits.all()
 		return r, nil
 	}
@@ -445,7 +443,7 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 
 	status.State = gossip.Alive
 	status.answers = true
-	status.fit = r.Member || r.Stopping
+	status.fit = r.Member || r.Stopping // A node of version 0.6.0 denies being a member while it is stopping.
 	status.Stopping = r.Stopping
 	status.waits = r.Waits
 	status.links = r.Links

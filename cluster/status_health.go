@@ -198,9 +198,6 @@ func (n NodeStatus) lag(newest uint64) string {
 
 func (f Stats) takesPushes() bool { return !f.Full && f.DiskFault == "" }
 
-// stallsFetching is like FetchStalls, but also works for version 0.5.0, whose nodes stop fetching after some failures.
-func (f Stats) stallsFetching() bool { return f.FetchStalls || (f.Overdue && !f.Fetching) }
-
 // DiskFailure returns the error with which the disk rejected a write to the Raft log or the state. It returns nil if no
 // such write has failed.
 func (n *node) DiskFailure() error { return n.cfg.Disk.Failure() }

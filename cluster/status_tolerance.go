@@ -68,7 +68,7 @@ func newScenario(members []NodeStatus, settings model.Replication) scenario {
 			broken = append(broken, [2]model.NodeID{n.ID, other.ID})
 		}
 
-		if n.stallsFetching() {
+		if n.FetchStalls {
 			stalled = append(stalled, n.ID)
 		}
 		if n.ReadsFail {

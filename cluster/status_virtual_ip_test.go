@@ -16,7 +16,7 @@ func TestStatusReportsVirtualIPUnlessOneNodeHoldsIt(t *testing.T) {
 		"standby":      {"10.0.0.100": false},
 		"other-subnet": {"10.0.1.100": true},
 		"unconfigured": {},
-		"0.3.0":        nil,
+		"unsure":       nil,
 		"down":         nil,
 	}
 
@@ -24,12 +24,12 @@ func TestStatusReportsVirtualIPUnlessOneNodeHoldsIt(t *testing.T) {
 		"unconfigured unconfigured":    "",
 		"holder standby down":          "",
 		"holder standby other-subnet":  "",
-		"standby standby 0.3.0":        "",
+		"standby standby unsure":       "",
 		"standby standby unconfigured": none,
 		"standby standby down":         none,
 		"standby standby other-subnet": none,
 		"holder holder standby":        several,
-		"holder holder 0.3.0":          several,
+		"holder holder unsure":         several,
 	} {
 		var status Status
 		for i, kind := range strings.Fields(nodes) {

@@ -27,7 +27,7 @@ const (
 	ProtoPeer   = "peer"   // HTTP requests between nodes
 	ProtoGossip = "gossip" // the TCP streams of memberlist
 	ProtoJoin   = "join"   // requests from new nodes that redeem an invite
-	ProtoDetour = "detour" // carries another connection around a broken link; new in version 0.5.0
+	ProtoDetour = "detour" // carries another connection around a broken link
 )
 
 var protocols = []string{ProtoRaft, ProtoPeer, ProtoGossip, ProtoJoin, ProtoDetour}
