@@ -22,6 +22,9 @@ func TestReleasedFormats(t *testing.T) {
 	golden.JSON[bootHistory](t, "message-boot-request")
 	golden.JSON[bootReply](t, "message-boot-reply")
 	golden.JSON[report](t, "message-status")
+	golden.JSON[trial](t, "message-trial")
+	golden.JSON[oldRequest](t, "message-old-status-request")
+	golden.JSON[oldResponse](t, "message-old-status-reply")
 	golden.JSON[remoteError](t, "message-error")
 	golden.JSON[model.StateChecksum](t, "message-checksum")
 }

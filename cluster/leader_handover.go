@@ -165,16 +165,17 @@ func (n *node) hasLostLeader() bool {
 }
 
 // measure asks a voter to probe its disk and its peers, and to report the result.
-func (h *handover) measure(ctx context.Context, id model.NodeID) (r report, err error) {
+func (h *handover) measure(ctx context.Context, id model.NodeID) (report, error) {
 	if id == h.node.id {
 		return h.node.measuredReport(ctx), nil
 	}
 	if h.node.cfg.PeerStats.Of(id).Silent {
-		return r, errSilent
+		return report{}, errSilent
 	}
 
-	err = h.node.peers.call(ctx, id, "status", statusRequest{Measure: true}, &r)
-	return r, err
+	return askToMeasure(ctx, func(ctx context.Context, name string, request, response any) error {
+		return h.node.peers.call(ctx, id, name, request, response)
+	})
 }
 
 // newContest collects the voters' reports, which takes up to two seconds.

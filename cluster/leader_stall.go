@@ -3,8 +3,9 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"io"
+	"net/http"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -19,8 +20,6 @@ const (
 	// A trial sends as many bytes as the leader has failed to commit, but more than fit into any packet.
 	minTrialBytes = 64 << 10
 	maxTrialBytes = 4 << 20
-	// trialChunk is the padding of one request. It must fit into http.DefaultMaxHeaderBytes; see handle.
-	trialChunk = 512 << 10
 
 	// trialSpeedup is how many times faster than the leader a successor must be.
 	trialSpeedup = 4
@@ -79,9 +78,17 @@ func (h *handover) passes(ctx context.Context, id model.NodeID, t trial) bool {
 	ctx, cancel := context.WithTimeout(ctx, t.Timeout+probeTimeout)
 	defer cancel()
 
-	var r report
-	err := h.node.peers.callDedicated(ctx, id, "status", statusRequest{Trial: &t}, &r)
-	return err == nil && !r.TrialFailed
+	var passed bool
+	err := h.node.peers.callDedicated(ctx, id, "trial", t, &passed)
+	if isUnknownCall(err) {
+		return h.node.peers.oldNodePasses(ctx, id, t)
+	}
+
+	return err == nil && passed
+}
+
+func (n *node) serveTrial(ctx context.Context, _ model.NodeID, t trial) (bool, error) {
+	return n.runTrial(ctx, t), nil
 }
 
 // runTrial reports whether enough peers receive the trial's bytes from this node in time.
@@ -89,9 +96,11 @@ func (n *node) runTrial(ctx context.Context, t trial) bool {
 	ctx, cancel := context.WithTimeout(ctx, t.Timeout)
 	defer cancel()
 
+	padding := make([]byte, min(t.Bytes, maxTrialBytes))
+
 	var received atomic.Int64
 	peerrpc.Each(t.Peers, func(_ int, id model.NodeID) {
-		if err := n.peers.sendPadding(ctx, id, t.Bytes); err != nil {
+		if err := n.peers.sendPadding(ctx, id, padding); err != nil {
 			return
 		}
 		if received.Add(1) >= int64(t.Needed) {
@@ -102,16 +111,23 @@ func (n *node) runTrial(ctx context.Context, t trial) bool {
 	return received.Load() >= int64(t.Needed)
 }
 
-// sendPadding sends meaningless bytes to a member.
-func (p *peers) sendPadding(ctx context.Context, id model.NodeID, bytes int) error {
-	for ; bytes > 0; bytes -= trialChunk {
-		request := statusRequest{Padding: strings.Repeat("x", min(bytes, trialChunk))}
-		if err := p.callDedicated(ctx, id, "status", request, new(report)); err != nil {
-			return err
-		}
+// sendPadding sends meaningless bytes to a member, over a dedicated connection.
+func (p *peers) sendPadding(ctx context.Context, id model.NodeID, padding []byte) error {
+	client := rpcClient(p.dedicated)
+
+	// An empty request comes first, so that an old node's refusal doesn't use up the time of the trial.
+	if err := client.Call(ctx, id, "padding", nil, nil); isUnknownCall(err) {
+		return p.sendPaddingToOldNode(ctx, id, len(padding))
 	}
 
-	return nil
+	return client.Call(ctx, id, "padding", padding, nil)
+}
+
+// servePadding responds once it has received the whole body.
+func servePadding(w http.ResponseWriter, r *http.Request) {
+	if _, err := io.Copy(io.Discard, r.Body); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	}
 }
 
 // callDedicated is like call, but shares its connection with no other request. The fault that stalls the log may also

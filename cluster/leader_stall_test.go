@@ -83,8 +83,7 @@ func TestStalledLeaderHandsOverOnce(t *testing.T) {
 			// A large request also blocks the connections that the leader's RPCs share.
 			for _, m := range others[:len(others)-test.dead] {
 				peers, id := sick.cluster.peers, m.cluster.ID()
-				request := statusRequest{Padding: strings.Repeat("x", minTrialBytes)}
-				go func() { _ = peers.call(t.Context(), id, "status", request, nil) }()
+				go func() { _ = peers.send(t.Context(), id, "padding", make([]byte, minTrialBytes), nil) }()
 			}
 
 			time.Sleep(4 * time.Second)

@@ -93,10 +93,16 @@ func (n *node) collectDialBacks(ctx context.Context) (connected, failed []model.
 
 // askToDialBack reports whether a peer can connect to this node. It fails if the peer doesn't respond.
 func (n *node) askToDialBack(ctx context.Context, id model.NodeID) (bool, error) {
-	var r report
-	if err := n.peers.call(ctx, id, "status", statusRequest{DialBack: n.advertise}, &r); err != nil {
-		return false, err
+	var connects bool
+	err := n.peers.call(ctx, id, "dial-back", n.advertise, &connects)
+	if isUnknownCall(err) {
+		return n.peers.askOldNodeToDialBack(ctx, id, n.advertise)
 	}
 
-	return r.DialedBack != nil && *r.DialedBack, nil
+	return connects, err
+}
+
+// serveDialBack reports whether this node can connect to the caller at the given address, without a detour.
+func (n *node) serveDialBack(ctx context.Context, from model.NodeID, address string) (bool, error) {
+	return n.answersAt(ctx, from, address), nil
 }

@@ -67,7 +67,8 @@ type NodeStatus struct {
 	fit     bool                            // whether the member responded, is ready, and is allowed to vote
 }
 
-// report is a node's description of itself. It is the response to the "status" and "figures" RPCs.
+// report is a node's description of itself. It is the response to the "status", "measure" and "figures"
+// RPCs.
 type report struct {
 	AppliedIndex uint64
 	Figures      Stats // filled in only by the "figures" RPC
@@ -106,10 +107,6 @@ type report struct {
 	Halted bool `json:",omitempty"`
 	// Stopping is true once the node has called AnnounceStop.
 	Stopping bool `json:",omitempty"`
-	// TrialFailed is the outcome of statusRequest.Trial.
-	TrialFailed bool `json:",omitempty"`
-	// DialedBack is the outcome of statusRequest.DialBack.
-	DialedBack *bool `json:",omitempty"`
 
 	// Waits says what each drain, leave or removal running on the node is waiting for, keyed by the departing node. It is
 	// filled in only by the "figures" RPC.
@@ -145,39 +142,27 @@ func (r report) hasSlowDisk() bool {
 	return r.DiskSlow || r.BlobDiskSlow || r.DiskLatency >= 500*time.Millisecond
 }
 
-// statusRequest is the request of the "status" RPC.
-type statusRequest struct {
-	// Measure makes the node probe its disk and its peers before it responds.
-	Measure bool `json:",omitempty"`
-	// DialBack makes the node connect to the caller at this address, without a detour, before it responds.
-	DialBack string `json:",omitempty"`
-	// Trial makes the node run a trial before it responds, in which it sends Padding to its peers.
-	Trial   *trial `json:",omitempty"`
-	Padding string `json:",omitempty"`
-}
-
-func (n *node) serveStatus(ctx context.Context, from model.NodeID, request statusRequest) (report, error) {
-	if request.Measure {
-		return n.measuredReport(ctx), nil
-	}
-
-	r := n.ownReport()
-	if request.DialBack != "" {
-		r.DialedBack = new(n.answersAt(ctx, from, request.DialBack))
-	}
-	if request.Trial != nil {
-		r.TrialFailed = !n.runTrial(ctx, *request.Trial)
-	}
-
-	return r, nil
-}
-
 func (n *node) register(mux *http.ServeMux) {
 	handle(mux, "status", n.serveStatus)
-	handle(mux, "hangs", n.serveHangs)
+	handle(mux, "measure", func(ctx context.Context, _ model.NodeID, _ struct{}) (report, error) {
+		return n.measuredReport(ctx), nil
+	})
 	handle(mux, "figures", func(ctx context.Context, _ model.NodeID, _ struct{}) (report, error) {
 		return n.reportWithStats(ctx, n.id)
 	})
+	handle(mux, "hangs", n.serveHangs)
+	handle(mux, "dial-back", n.serveDialBack)
+	handle(mux, "trial", n.serveTrial)
+	mux.HandleFunc("POST /cluster/padding", servePadding)
+}
+
+// serveStatus responds with this node's report. Only a node of version 0.6.0 sends a request that isn't empty.
+func (n *node) serveStatus(ctx context.Context, from model.NodeID, old oldRequest) (any, error) {
+	if old != (oldRequest{}) {
+		return n.serveOldRequest(ctx, from, old), nil
+	}
+
+	return n.ownReport(), nil
 }
 
 func (n *node) ownReport() report {
@@ -226,6 +211,17 @@ func (n *node) measuredReport(ctx context.Context) report {
 	probes.Wait()
 
 	return n.ownReport()
+}
+
+// askToMeasure returns the measuredReport of the node that call reaches.
+func askToMeasure(ctx context.Context, call callFunc) (report, error) {
+	var r report
+	err := call(ctx, "measure", struct{}{}, &r)
+	if isUnknownCall(err) {
+		return askOldNodeToMeasure(ctx, call)
+	}
+
+	return r, err
 }
 
 // report asks a member, which may be this node, to describe itself.

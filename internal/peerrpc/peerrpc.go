@@ -33,12 +33,12 @@ type Client struct {
 
 // StatusError means that a node has responded with a status other than 200.
 type StatusError struct {
-	Status string // such as "409 Conflict"
-	Body   []byte
+	Code int // the HTTP status code
+	Body []byte
 }
 
 func (e *StatusError) Error() string {
-	return fmt.Sprintf("the node responded with %s: %s", e.Status, bytes.TrimSpace(e.Body))
+	return fmt.Sprintf("the node responded with %d %s: %s", e.Code, http.StatusText(e.Code), bytes.TrimSpace(e.Body))
 }
 
 // Call sends a request like Open, and decodes the JSON result into response. A *[]byte receives the result as it is,
@@ -87,7 +87,7 @@ func (c Client) Open(ctx context.Context, id model.NodeID, path string, request 
 
 	if resp.StatusCode != http.StatusOK {
 		reason, _ := c.readAndClose(resp.Body) // The status is worth reporting even if the reason is cut short.
-		return nil, &StatusError{Status: resp.Status, Body: reason}
+		return nil, &StatusError{Code: resp.StatusCode, Body: reason}
 	}
 
 	return resp.Body, nil
