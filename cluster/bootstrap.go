@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"pier/cluster/gossip"
+	"pier/cluster/health"
 	"pier/cluster/raftnet"
 	"pier/internal/model"
 	"pier/internal/wait"
@@ -36,7 +37,7 @@ type hello struct {
 	MayForm       bool // whether the node is allowed to form a new cluster
 	BootstrapVote model.NodeID
 	Nonce         string // a random value chosen at each start, which tells clones with the same ID apart
-	Traits        traits
+	Traits        health.Traits
 }
 
 // bootstrap makes this node a member, either by forming a new cluster or by joining an existing one.
@@ -260,7 +261,7 @@ func initiator(all []greeting) model.NodeID {
 	}
 
 	best := slices.MinFunc(candidates, func(a, b greeting) int {
-		return cmp.Or(cmp.Compare(a.Traits.rank(), b.Traits.rank()), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(a.Traits.Rank(), b.Traits.Rank()), cmp.Compare(a.ID, b.ID))
 	})
 	return best.ID
 }
@@ -296,6 +297,16 @@ func (b *bootstrap) tryForm(ctx context.Context, others []greeting) error {
 	}
 
 	return b.form(servers)
+}
+
+// firstVoters chooses the voters of a new cluster. founders[0] is the node that forms the cluster, so it always votes.
+func firstVoters(founders []hello, maxVoters int) map[model.NodeID]bool {
+	members := make([]health.Observation, len(founders))
+	for i, founder := range founders {
+		members[i] = health.Observation{Traits: founder.Traits, ID: founder.ID, Voter: i == 0, Alive: true, CaughtUp: true}
+	}
+
+	return health.VotersAfterPromotions(members, maxVoters)
 }
 
 // requestVote asks another node for its bootstrap vote, and returns that node's current description of itself.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"pier/cluster/health"
 	"pier/cluster/transport"
 	"pier/internal/peerrpc"
 	"pier/internal/wait"
@@ -36,7 +37,7 @@ func (b *bootstrap) seeds() []string {
 
 	slices.Sort(addresses)
 	return slices.DeleteFunc(slices.Compact(addresses), func(address string) bool {
-		return address == b.node.advertise || IsPlaceholder(address)
+		return address == b.node.advertise || health.IsPlaceholder(address)
 	})
 }
 

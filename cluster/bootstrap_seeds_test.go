@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"pier/cluster/gossip"
+	"pier/cluster/health"
 	"pier/test/kit/bubble"
 	"pier/test/kit/tier"
 )
@@ -31,7 +32,7 @@ func waitHealthy(t *testing.T, nodes []*testNode) {
 	t.Helper()
 	eventually(t, func() error {
 		for _, m := range nodes {
-			unheard := slices.ContainsFunc(m.cluster.Members(), func(o Member) bool { return o.State != gossip.Alive })
+			unheard := slices.ContainsFunc(m.cluster.Members(), func(o health.Member) bool { return o.State != gossip.Alive })
 			if s := status(t, m); !s.Healthy || len(s.Nodes) != len(nodes) || unheard ||
 				len(m.cluster.UDPUnreachable(t.Context())) > 0 {
 				return fmt.Errorf("%s isn't healthy or doesn't reach all members: %+v", m.name, m.cluster.Members())

@@ -92,7 +92,7 @@ func (w *diskWatch) warn(message string, hang error) {
 }
 
 // otherWriters returns the other voters that are up to date and can write to their disks, along with the total number
-// of voters. The best candidate for leadership comes first: the list is sorted by traits.rank, then by the longest log.
+// of voters. The best candidate for leadership comes first: the list is sorted by Traits.Rank, then by the longest log.
 func (n *node) otherWriters(ctx context.Context) (writers []model.NodeID, voters int) {
 	reports, voters := n.voterReports(ctx)
 	for id, r := range reports {
@@ -103,7 +103,7 @@ func (n *node) otherWriters(ctx context.Context) (writers []model.NodeID, voters
 
 	slices.SortFunc(writers, func(a, b model.NodeID) int {
 		return cmp.Or(
-			cmp.Compare(reports[a].Traits.rank(), reports[b].Traits.rank()),
+			cmp.Compare(reports[a].Traits.Rank(), reports[b].Traits.Rank()),
 			cmp.Compare(reports[b].LastIndex, reports[a].LastIndex),
 		)
 	})

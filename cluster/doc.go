@@ -2,9 +2,9 @@
 // replicated log, provides linearizable reads, and adds and removes members. A command is any byte slice that State can
 // apply, and the package never interprets one.
 //
-// The package also reports the cluster's status, and decides whether a node may stop or leave (status*.go and
-// membership_ok_to_stop.go). For that, it knows about the replicas of blobs and about the bucket, but it stores and
-// copies no blobs itself.
+// The package also collects the members' reports (status.go), from which package health decides whether the cluster is
+// healthy, whether a node may stop or leave, and who votes. For that, it asks a ReplicaChecker where the blobs are, but
+// it stores and copies no blobs itself.
 //
 // Start reading at New and Cluster.Run in cluster.go. Each job has a type of its own, and all of these types share
 // one node struct:

@@ -64,13 +64,6 @@ var (
 		"or found another cluster after a recovery or restore; to use it again, " + RejoinAdvice)
 )
 
-// These errors reject an operation because it would make pushes or pulls fail. IsUnsafe matches all of them.
-var (
-	ErrWouldLoseQuorum = errors.New("the cluster would have no quorum")
-	ErrWouldStopPushes = errors.New("pushes would fail")
-	ErrLastReplica     = errors.New("some blobs would have no replica left")
-)
-
 // These errors are the other reasons for rejecting a change to the cluster's members, leader or settings.
 var (
 	ErrLastVoter = errors.New("no other node votes, so there would be no quorum without this one; add a node first")
@@ -148,9 +141,4 @@ func AsUnavailable(err error) error {
 	default:
 		return err
 	}
-}
-
-// IsUnsafe reports whether err means that an operation was rejected because it would make pushes or pulls fail.
-func IsUnsafe(err error) bool {
-	return errors.Is(err, ErrWouldLoseQuorum) || errors.Is(err, ErrWouldStopPushes) || errors.Is(err, ErrLastReplica)
 }

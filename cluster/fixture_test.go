@@ -19,6 +19,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/cluster/health"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/internal/model"
@@ -181,7 +182,7 @@ func (m *testNode) config() Config {
 		RaftTimeout:    m.testCluster.raftTimeout,
 		beforeLogWrite: m.injectLogFaults,
 		PeerHandler:    http.NotFoundHandler(),
-		Stats:          func() Stats { return Stats{} },
+		Stats:          func() health.Stats { return health.Stats{} },
 		MakeRoom:       func(bool) bool { return false },
 		Version:        "test",
 		Capacity:       1 << 30,
@@ -390,7 +391,7 @@ func nodesExcept(nodes []*testNode, but ...*testNode) []*testNode {
 }
 
 // status returns the cluster's status as the node sees it.
-func status(t testing.TB, m *testNode) Status {
+func status(t testing.TB, m *testNode) health.Status {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()

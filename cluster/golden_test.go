@@ -3,6 +3,7 @@ package cluster
 import (
 	"testing"
 
+	"pier/cluster/health"
 	"pier/cluster/rotation"
 	"pier/internal/model"
 	"pier/test/kit/golden"
@@ -16,7 +17,7 @@ func TestReleasedFormats(t *testing.T) {
 	golden.JSON[joinReply](t, "message-invite-reply")
 	golden.JSON[hello](t, "message-hello")
 	golden.JSON[memberInfo](t, "message-join")
-	golden.JSON[departure](t, "message-reserve")
+	golden.JSON[health.Departure](t, "message-reserve")
 	golden.JSON[replicationRequest](t, "message-replication")
 	golden.JSON[removeRequest](t, "message-remove")
 	golden.JSON[bootHistory](t, "message-boot-request")
@@ -36,9 +37,9 @@ func TestReleasedPhases(t *testing.T) {
 // Nodes identify an error by its index in sharedErrors, so new errors must be appended.
 func TestReleasedErrorNumbers(t *testing.T) {
 	released := map[int]error{
-		1: errNotLeader, 2: errRemoved, 3: ErrNotMember, 4: ErrOutdatedDisk, 5: ErrWouldLoseQuorum, 6: ErrLastReplica,
-		7: ErrCantLead, 8: ErrNodeUnknown, 9: rotation.ErrRotating, 10: rotation.ErrNotReady, 11: ErrTokenInvalid,
-		12: ErrTokenExpired, 13: ErrTokenUsed, 14: ErrCopied,
+		1: errNotLeader, 2: errRemoved, 3: ErrNotMember, 4: ErrOutdatedDisk, 5: health.ErrWouldLoseQuorum,
+		6: health.ErrLastReplica, 7: ErrCantLead, 8: ErrNodeUnknown, 9: rotation.ErrRotating, 10: rotation.ErrNotReady,
+		11: ErrTokenInvalid, 12: ErrTokenExpired, 13: ErrTokenUsed, 14: ErrCopied,
 	}
 
 	for want, err := range released {

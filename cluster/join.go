@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
+	"pier/cluster/health"
 	"pier/cluster/raftlog"
 	"pier/cluster/raftnet"
 	"pier/cluster/transport"
@@ -217,7 +218,7 @@ func (m *membership) vacateAddress(ctx context.Context, joiner memberInfo, isMem
 			successor = model.NodeID(server.ID)
 		}
 
-		if err := m.setAddress(ctx, server, replacedBy(successor), joiner); err != nil {
+		if err := m.setAddress(ctx, server, raft.ServerAddress(health.ReplacedBy(successor)), joiner); err != nil {
 			return err
 		}
 	}

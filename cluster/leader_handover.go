@@ -235,7 +235,7 @@ type contest struct {
 func (c contest) candidates() []model.NodeID {
 	candidates := slices.SortedFunc(maps.Keys(c.reports), func(a, b model.NodeID) int {
 		return cmp.Or(
-			cmp.Compare(c.reports[a].Traits.rank(), c.reports[b].Traits.rank()),
+			cmp.Compare(c.reports[a].Traits.Rank(), c.reports[b].Traits.Rank()),
 			cmp.Compare(c.cutOff(a), c.cutOff(b)),
 			cmp.Compare(c.reports[b].LastIndex, c.reports[a].LastIndex),
 			cmp.Compare(c.distance(a), c.distance(b)),

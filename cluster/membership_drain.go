@@ -10,6 +10,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"pier/cluster/health"
 	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/units"
@@ -26,12 +27,12 @@ const stallTime = model.UploadGrace + 2*time.Second
 // new blobs only if too few other nodes can take them. It also counts as stopped when the cluster checks whether
 // another node can safely stop.
 //
-// Unless force is true, Drain returns ErrWouldLoseQuorum or ErrWouldStopPushes if the cluster can't do without the
-// node, ErrCantLead if no other node can take over its leadership, and ErrDeparting if another command is already
-// draining or removing it. Drain returns ErrNodeUnknown if the node isn't a member. A failed drain is rolled back,
-// unless the node was already drained before the call.
+// Unless force is true, Drain returns health.ErrWouldLoseQuorum or health.ErrWouldStopPushes if the cluster can't do
+// without the node, ErrCantLead if no other node can take over its leadership, and ErrDeparting if another command is
+// already draining or removing it. Drain returns ErrNodeUnknown if the node isn't a member. A failed drain is rolled
+// back, unless the node was already drained before the call.
 func (m *membership) Drain(ctx context.Context, id model.NodeID, force bool) error {
-	d := departure{Nodes: []model.NodeID{id}, Drains: true, Force: force}
+	d := health.Departure{Nodes: []model.NodeID{id}, Drains: true, Force: force}
 
 	return m.withReservation(ctx, d, func() error {
 		if leader, ok := m.node.raft.Leader(); ok && leader == id {
@@ -62,7 +63,7 @@ func (m *membership) Undrain(ctx context.Context, id model.NodeID) error {
 // The leader grants one reservation at a time, so if two operators make conflicting requests, the second is rejected.
 // Safety can't rely on that alone, because the leader may change. The do function must therefore assess the departure
 // again, at which point it sees every earlier reservation.
-func (m *membership) withReservation(ctx context.Context, d departure, do func() error) error {
+func (m *membership) withReservation(ctx context.Context, d health.Departure, do func() error) error {
 	id := d.Nodes[0]
 	d.Coordinator = m.node.id
 
@@ -79,8 +80,8 @@ func (m *membership) withReservation(ctx context.Context, d departure, do func()
 
 	err := m.node.retry(ctx, func() error {
 		return atLeader(ctx, m.node, "reserve", d, m.reserveHere)
-	}, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrNodeUnknown, ErrDeparting)
-	if IsUnsafe(err) || errors.Is(err, ErrNodeUnknown) || errors.Is(err, ErrDeparting) {
+	}, health.ErrWouldLoseQuorum, health.ErrWouldStopPushes, ErrNodeUnknown, ErrDeparting)
+	if health.IsUnsafe(err) || errors.Is(err, ErrNodeUnknown) || errors.Is(err, ErrDeparting) {
 		return err
 	}
 
@@ -111,7 +112,7 @@ func (m *membership) cancelReservation(ctx context.Context, id model.NodeID, was
 }
 
 // reserveHere marks the departing node as drained, provided that pushes would still work without it.
-func (m *membership) reserveHere(ctx context.Context, d departure) error {
+func (m *membership) reserveHere(ctx context.Context, d health.Departure) error {
 	return m.serialize(ctx, func() error {
 		result, err := m.assess(ctx, d, replicaCheck{skip: true})
 		if err != nil {
@@ -124,7 +125,7 @@ func (m *membership) reserveHere(ctx context.Context, d departure) error {
 
 		// Two commands must not share a reservation, because a failure of either would cancel it for both.
 		id := d.Nodes[0]
-		runsAnother := func(n NodeStatus) bool { return n.ID != d.Coordinator && n.waits[id] != "" }
+		runsAnother := func(n health.NodeStatus) bool { return n.ID != d.Coordinator && n.Waits[id] != "" }
 		if slices.ContainsFunc(result.status.Nodes, runsAnother) && !d.Force {
 			return ErrDeparting
 		}
@@ -135,7 +136,7 @@ func (m *membership) reserveHere(ctx context.Context, d departure) error {
 
 // awaitVerifiedReplicas is like awaitReplicas, but then has the remaining nodes verify each replica that will become
 // the last one of its blob. Verification reads entire blobs, so it is too expensive to repeat on every poll.
-func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, check replicaCheck) error {
+func (m *membership) awaitVerifiedReplicas(ctx context.Context, d health.Departure, check replicaCheck) error {
 	verifying := check
 	verifying.verify = true
 
@@ -167,7 +168,7 @@ func (m *membership) awaitVerifiedReplicas(ctx context.Context, d departure, che
 
 // awaitReplicas waits until the other nodes have enough replicas of the departing node's blobs. A forced departure
 // waits only as long as other nodes are fetching blobs.
-func (m *membership) awaitReplicas(ctx context.Context, d departure, check replicaCheck) error {
+func (m *membership) awaitReplicas(ctx context.Context, d health.Departure, check replicaCheck) error {
 	id := d.Nodes[0]
 	m.node.waits.set(id, "other nodes to list their replicas of its blobs")
 
@@ -179,12 +180,12 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 			return err
 		}
 
-		if slices.ContainsFunc(result.status.Nodes, func(n NodeStatus) bool { return n.Fetching }) {
+		if slices.ContainsFunc(result.status.Nodes, func(n health.NodeStatus) bool { return n.Fetching }) {
 			lastFetch = time.Now()
 		}
 
 		stalled := began.Sub(lastFetch) > stallTime
-		isDown := !result.status.now.health[id].Serves
+		isDown := !result.status.Serves(id)
 		if stalled && isDown && !d.Force {
 			return result.pulls() // Waiting won't help, because blobs can't be copied from a node that is down.
 		}
@@ -197,7 +198,7 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 
 		copying := fmt.Sprintf("other nodes to copy %s (%s)",
 			english.Plural(result.stranded.Blobs, "blob", ""), units.FormatSize(result.stranded.Bytes))
-		waitingFor := strings.Join(append([]string{copying}, result.status.obstacles(d)...), "; ")
+		waitingFor := strings.Join(append([]string{copying}, result.status.Obstacles(d)...), "; ")
 		changed := m.node.waits.set(id, waitingFor)
 		if changed {
 			m.node.cfg.Logger.Info("a node can't stop yet", "peer", id, "waiting_for", waitingFor)
@@ -212,7 +213,7 @@ func (m *membership) awaitReplicas(ctx context.Context, d departure, check repli
 // reassess repeats the assessment of a departure after withReservation has marked the node as drained. It returns
 // ErrUndrained if the node has been undrained since. Unless the departure is forced, it also fails if pushes would no
 // longer work, for example because another node has died in the meantime.
-func (m *membership) reassess(ctx context.Context, d departure, check replicaCheck) (assessment, error) {
+func (m *membership) reassess(ctx context.Context, d health.Departure, check replicaCheck) (assessment, error) {
 	// The departure's own copies may be slow, which is a reason to wait for them, and not to give up.
 	check.ignoreStalls = true
 

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"pier/cluster/health"
 	"pier/internal/model"
 	"pier/internal/wait"
 )
@@ -20,7 +21,7 @@ func (m *membership) Leave(ctx context.Context, force bool, finishRequests func(
 		return err
 	}
 
-	d := departure{Nodes: []model.NodeID{m.node.id}, Permanent: true, Force: force}
+	d := health.Departure{Nodes: []model.NodeID{m.node.id}, Permanent: true, Force: force}
 	err := m.withReservation(ctx, d, func() error {
 		if err := m.awaitVerifiedReplicas(ctx, d, replicaCheck{durable: true}); err != nil {
 			return err
@@ -54,7 +55,7 @@ func (m *membership) Leave(ctx context.Context, force bool, finishRequests func(
 // count this node's replicas, because a small cluster can't reach its write quorum without them. handOver then excludes
 // this node's replicas from the count, and checks again. If a blob has too few replicas now, handOver starts over after
 // a random delay.
-func (m *membership) handOver(ctx context.Context, d departure) error {
+func (m *membership) handOver(ctx context.Context, d health.Departure) error {
 	check := replicaCheck{durable: true}
 
 	for {

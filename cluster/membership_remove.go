@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"pier/cluster/health"
 	"pier/cluster/raftnet"
 	"pier/internal/late"
 	"pier/internal/model"
@@ -24,10 +25,9 @@ type removeRequest struct {
 
 // Remove removes a node from the cluster.
 //
-// Unless force is true, Remove rejects a removal that would lose the quorum (ErrWouldLoseQuorum), make pushes fail
-// (ErrWouldStopPushes) or lose the last replica of a blob (ErrLastReplica). It never removes the last voter
-// (ErrLastVoter). It returns ErrNodeUnknown if the node isn't a member, and ErrNoQuorum or a *model.UnavailableError if
-// the cluster can't commit the change right now.
+// Unless force is true, Remove rejects a removal that would lose the quorum, make pushes fail or lose the last replica
+// of a blob; see health.IsUnsafe. It never removes the last voter (ErrLastVoter). It returns ErrNodeUnknown if the node
+// isn't a member, and ErrNoQuorum or a *model.UnavailableError if the cluster can't commit the change right now.
 func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) error {
 	if _, ok := m.node.raft.Server(id); !ok {
 		return fmt.Errorf("%w: %s", ErrNodeUnknown, id)
@@ -37,7 +37,7 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 		return err
 	}
 
-	d := departure{Nodes: []model.NodeID{id}, Permanent: true, Force: force}
+	d := health.Departure{Nodes: []model.NodeID{id}, Permanent: true, Force: force}
 	return m.withReservation(ctx, d, func() error {
 		if force {
 			return m.requestRemoval(ctx, id, true)
@@ -51,7 +51,7 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 			return err
 		}
 
-		if err := result.status.explain(result.pulls(), d); err != nil {
+		if err := result.status.Explain(result.pulls(), d); err != nil {
 			return err
 		}
 
@@ -87,7 +87,7 @@ func (m *membership) requestRemoval(ctx context.Context, id model.NodeID, force 
 			return nil // An earlier attempt removed this node, but its response was lost.
 		}
 		return err
-	}, ErrNoQuorum, ErrWouldLoseQuorum, ErrWouldStopPushes, ErrLastReplica)
+	}, ErrNoQuorum, health.ErrWouldLoseQuorum, health.ErrWouldStopPushes, health.ErrLastReplica)
 }
 
 // removeHere checks and carries out the removal of a node. It runs on the leader.
@@ -170,7 +170,7 @@ func (m *membership) formerMembers() []model.NodeID {
 
 // checkRemoval returns an error if pushes or pulls would fail after a node's removal.
 func (m *membership) checkRemoval(ctx context.Context, id model.NodeID) error {
-	d := departure{Nodes: []model.NodeID{id}, Permanent: true}
+	d := health.Departure{Nodes: []model.NodeID{id}, Permanent: true}
 	result, err := m.assess(ctx, d, replicaCheck{})
 	if err != nil {
 		return err
@@ -180,5 +180,5 @@ func (m *membership) checkRemoval(ctx context.Context, id model.NodeID) error {
 		return result.pushes
 	}
 
-	return result.status.explain(result.pulls(), d)
+	return result.status.Explain(result.pulls(), d)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 
+	"pier/cluster/health"
 	"pier/cluster/transport"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
@@ -102,7 +103,7 @@ func TestUnsafeRemovalsAreRefused(t *testing.T) {
 		h.replicas.only[id] = []digest.Digest{"sha256:1", "sha256:2"}
 		h.replicas.mu.Unlock()
 		err := nodes[0].cluster.Remove(ctx, id, false)
-		if !errors.Is(err, ErrLastReplica) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
+		if !errors.Is(err, health.ErrLastReplica) || !strings.Contains(err.Error(), "2, such as [sha256:1 sha256:2]") {
 			t.Fatalf("removing a node with the last replicas = %v, want ErrLastReplica that names both blobs", err)
 		}
 
@@ -114,7 +115,7 @@ func TestUnsafeRemovalsAreRefused(t *testing.T) {
 		dead.kill()
 		rest := nodesExcept(nodes, dead)
 		eventually(t, func() error {
-			if err := rest[0].cluster.Remove(ctx, id, false); !errors.Is(err, ErrWouldLoseQuorum) {
+			if err := rest[0].cluster.Remove(ctx, id, false); !errors.Is(err, health.ErrWouldLoseQuorum) {
 				return fmt.Errorf("removing one of the two live voters = %v, want ErrWouldLoseQuorum", err)
 			}
 			return nil
@@ -123,7 +124,7 @@ func TestUnsafeRemovalsAreRefused(t *testing.T) {
 		h.replicas.mu.Lock()
 		h.replicas.only[id] = []digest.Digest{"sha256:1"}
 		h.replicas.mu.Unlock()
-		if err := victim.cluster.Leave(ctx, false, func() {}); !errors.Is(err, ErrWouldLoseQuorum) {
+		if err := victim.cluster.Leave(ctx, false, func() {}); !errors.Is(err, health.ErrWouldLoseQuorum) {
 			t.Fatalf("Leave on one of the two live voters = %v, want ErrWouldLoseQuorum", err)
 		}
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"pier/cluster/gossip"
+	"pier/cluster/health"
 	"pier/cluster/transport"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
@@ -94,7 +95,7 @@ func (m *testNode) redeemInvite(token string) error {
 func keepData() error { return nil }
 
 // countRoles counts the nodes in each role.
-func countRoles(s Status) map[string]int {
+func countRoles(s health.Status) map[string]int {
 	out := map[string]int{}
 	for _, n := range s.Nodes {
 		out[n.Role]++

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/gossip"
+	"pier/cluster/health"
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
@@ -135,35 +135,26 @@ func (n *node) aloneError() error {
 // would make the member count as a cache node.
 const unknownCapacity = 1
 
-// Member describes a node in the Raft configuration, and whether gossip considers it alive. If the node hasn't recorded
-// its start yet, ID and Cluster are the only fields of model.Node that are sure to be set.
-type Member struct {
-	model.Node
-	Role  string // "leader", "voter" or "nonvoter"
-	State string // "alive", "suspect", "dead" or "left"
-	Self  bool   // whether the member is this node
-}
-
 // Members returns the nodes in the Raft configuration, sorted by name.
-func (n *node) Members() []Member {
+func (n *node) Members() []health.Member {
 	records, _ := n.records.Nodes()
 
-	var members []Member
+	var members []health.Member
 	for _, server := range n.raft.Servers() {
 		members = append(members, n.describeMember(server, records))
 	}
 
-	slices.SortFunc(members, func(a, b Member) int {
+	slices.SortFunc(members, func(a, b health.Member) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 	return members
 }
 
 // describeMember combines what the Raft configuration, the node records and gossip say about one member.
-func (n *node) describeMember(server raft.Server, records []model.Node) Member {
+func (n *node) describeMember(server raft.Server, records []model.Node) health.Member {
 	id := model.NodeID(server.ID)
 
-	member := Member{Role: n.roleOf(id), State: n.gossipState(id), Self: id == n.id}
+	member := health.Member{Role: n.roleOf(id), State: n.gossipState(id), Self: id == n.id}
 	member.Capacity = unknownCapacity
 	if i := indexOfNode(records, id); i >= 0 {
 		member.Node = records[i]
@@ -282,7 +273,7 @@ func (n *node) addressOf(id model.NodeID) (string, error) {
 	}
 
 	server, ok := n.raft.Server(id)
-	if ok && !strings.HasPrefix(string(server.Address), replacedPrefix) {
+	if ok && !health.IsReplaced(string(server.Address)) {
 		return string(server.Address), nil
 	}
 

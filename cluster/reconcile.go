@@ -3,17 +3,18 @@ package cluster
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/gossip"
+	"pier/cluster/health"
 	"pier/cluster/raftnet"
 	"pier/internal/late"
 	"pier/internal/model"
 	"pier/internal/outcome"
 	"pier/internal/peerrpc"
+	"pier/internal/peerstats"
 	"pier/internal/wait"
 )
 
@@ -65,27 +66,27 @@ func (r *reconciler) step(ctx context.Context) {
 	}
 
 	members, configIndex := r.observeMembers(ctx)
-	next, ok := decide(members, r.node.cfg.MaxVoters, voterDelay, r.node.cfg.RepairDelay)
+	next, ok := health.NextAction(members, r.node.cfg.MaxVoters, r.node.cfg.RepairDelay)
 	if !ok {
 		r.node.cfg.Outcomes.Job(outcome.Membership, nil)
 		return
 	}
 
 	var err error
-	switch next.kind {
-	case "promote":
-		err = r.promote(ctx, next.id, configIndex)
-	case "demote":
-		err = r.demote(ctx, next.id, configIndex)
-	case "resign":
-		err = r.members.transferAmong(ctx, eligibleVoters(members))
-	case "retire":
-		err = r.members.removeServer(ctx, next.id, configIndex)
-	case "away", "back":
-		err = r.markAway(ctx, next.id, next.kind == "away")
+	switch next.Kind {
+	case health.Promote:
+		err = r.promote(ctx, next.ID, configIndex)
+	case health.Demote:
+		err = r.demote(ctx, next.ID, configIndex)
+	case health.Resign:
+		err = r.members.transferAmong(ctx, health.EligibleVoters(members))
+	case health.Retire:
+		err = r.members.removeServer(ctx, next.ID, configIndex)
+	case health.MarkAway, health.MarkBack:
+		err = r.markAway(ctx, next.ID, next.Kind == health.MarkAway)
 	}
 
-	r.recordAction(next.kind, next.id, err)
+	r.recordAction(string(next.Kind), next.ID, err)
 }
 
 func (r *reconciler) recordAction(action string, id model.NodeID, err error) {
@@ -149,7 +150,7 @@ func (r *reconciler) demote(ctx context.Context, id model.NodeID, configIndex ui
 		}
 	}
 	if 2*available <= remaining {
-		return ErrWouldLoseQuorum
+		return health.ErrWouldLoseQuorum
 	}
 
 	return r.node.raft.Change(ctx, func() raft.Future {
@@ -157,21 +158,9 @@ func (r *reconciler) demote(ctx context.Context, id model.NodeID, configIndex ui
 	})
 }
 
-// eligibleVoters returns the current voters that qualify to keep their vote.
-func eligibleVoters(members []memberHealth) []model.NodeID {
-	var ids []model.NodeID
-	for _, m := range markEligible(members, voterDelay) {
-		if m.voter && m.eligible {
-			ids = append(ids, m.id)
-		}
-	}
-
-	return ids
-}
-
-// observeMembers returns the health of all members in the committed Raft configuration, and the log index of that
+// observeMembers describes all members in the committed Raft configuration, and returns the log index of that
 // configuration.
-func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64) {
+func (r *reconciler) observeMembers(ctx context.Context) ([]health.Observation, uint64) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 
@@ -182,19 +171,18 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 	voters := votersOf(servers)
 	reports := collectReports(ctx, voters, r.node.prober.lastReport)
 
-	members := make([]memberHealth, len(servers))
+	members := make([]health.Observation, len(servers))
 	peerrpc.Each(servers, func(i int, server raft.Server) {
-		id := model.NodeID(server.ID)
-		m := memberHealth{id: id, self: id == r.node.id, voter: server.Suffrage == raft.Voter}
-		m.address = string(server.Address)
-		if j := indexOfNode(records, id); j >= 0 {
-			m.addRecord(records[j])
+		m := r.node.observeServer(server)
+		if j := indexOfNode(records, m.ID); j >= 0 {
+			m.AddRecord(records[j])
 		}
 
-		if m.self {
-			m.alive = true
-			m.traits = r.node.cfg.traits()
-		} else if !isSilentToMajority(id, voters, reports) {
+		links := func(voter model.NodeID) peerstats.Link { return reports[voter].Links[m.ID] }
+		if m.Self {
+			m.Alive = true
+			m.Traits = r.node.cfg.traits()
+		} else if !health.IsSilentToMajority(m.ID, voters, links) {
 			r.observe(ctx, &m, commitIndex)
 		}
 
@@ -203,67 +191,42 @@ func (r *reconciler) observeMembers(ctx context.Context) ([]memberHealth, uint64
 
 	for i := range members {
 		m := &members[i]
-		m.aliveFor, m.deadFor = r.track(m.id, m.alive)
+		m.AliveFor, m.DeadFor = r.track(m.ID, m.Alive)
 	}
 
 	return members, configIndex
 }
 
-// addRecord fills in what the member's record in the replicated state says about it.
-func (m *memberHealth) addRecord(record model.Node) {
-	m.recorded = true
-	m.away = record.Away
-	m.draining = record.Draining
-	m.lastAddress = record.Cluster
-	m.traits = traitsOf(record)
-}
-
-// isSilentToMajority reports whether the probes of a majority of the other voters find a member silent. A voter without
-// a report abstains. The member's own vote doesn't count, so losing that vote doesn't change the result.
-func isSilentToMajority(id model.NodeID, voters []model.NodeID, reports map[model.NodeID]report) bool {
-	var others, silent int
-	for _, voter := range voters {
-		if voter != id {
-			others++
-		}
-		if reports[voter].Links[id].Silent {
-			silent++
-		}
-	}
-
-	return 2*silent > others
-}
-
-// observe fills in the health of another member from gossip and, where that isn't enough, by asking the member.
-func (r *reconciler) observe(ctx context.Context, m *memberHealth, commitIndex uint64) {
+// observe completes the observation of another member from gossip and, where that isn't enough, by asking the member.
+func (r *reconciler) observe(ctx context.Context, m *health.Observation, commitIndex uint64) {
 	// A member that is away has to respond before it counts again. Otherwise a blocked member would seem to return
 	// whenever the reports of some voters are missing.
-	m.alive = r.node.gossipState(m.id) == gossip.Alive && !m.away
+	m.Alive = r.node.gossipState(m.ID) == gossip.Alive && !m.Away
 
-	isLiveVoter := m.alive && m.voter
-	hasNoAddress := !m.alive && strings.HasPrefix(m.address, replacedPrefix)
+	isLiveVoter := m.Alive && m.Voter
+	hasNoAddress := !m.Alive && health.IsReplaced(m.Address)
 	if isLiveVoter || hasNoAddress {
 		return
 	}
 
 	// A response over a detour doesn't count. A blocked member would otherwise return, only to be replaced again.
-	if r.node.port.Detoured(m.id) {
+	if r.node.port.Detoured(m.ID) {
 		return
 	}
 
 	// Ask the member even if gossip considers it dead, because gossip itself may be broken.
-	report, err := r.node.report(ctx, m.id)
+	report, err := r.node.report(ctx, m.ID)
 	if err != nil {
 		return
 	}
 
-	m.alive = true
-	m.hasLog = report.hasLog(commitIndex)
-	m.caughtUp = report.caughtUp(commitIndex)
+	m.Alive = true
+	m.HasLog = report.hasLog(commitIndex)
+	m.CaughtUp = report.caughtUp(commitIndex)
 
 	// The settings that a caught-up member reports may be newer than its record.
-	if m.caughtUp || !m.recorded {
-		m.traits = report.Traits
+	if m.CaughtUp || !m.Recorded {
+		m.Traits = report.Traits
 	}
 }
 

@@ -5,6 +5,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"pier/cluster/health"
 	"pier/test/kit/bubble"
 	"pier/test/kit/tier"
 )
@@ -35,7 +38,8 @@ func TestReplacedNodeIsRetiredAfterAnInterruptedJoin(t *testing.T) {
 		joining := lost.cluster.memberInfo()
 		lost.kill()
 
-		if err := leading.cluster.setAddress(t.Context(), server, replacedBy("never-added"), joining); err != nil {
+		placeholder := raft.ServerAddress(health.ReplacedBy("never-added"))
+		if err := leading.cluster.setAddress(t.Context(), server, placeholder, joining); err != nil {
 			t.Fatal(err)
 		}
 

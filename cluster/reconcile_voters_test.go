@@ -2,143 +2,16 @@ package cluster
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"pier/cluster/health"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/tier"
 )
-
-// parseMembers makes a member of each word, such as a1. The letter is the zone, and x is none. After the name, * marks
-// a voter, L the leader, - a dead node, ? a node that has just failed, C a cache, and N a node with --voter=false.
-func parseMembers(text string) (members []memberHealth) {
-	for word := range strings.FieldsSeq(text) {
-		has := func(marks string) bool { return strings.ContainsAny(word[2:], marks) }
-		m := up(model.NodeID(word[:2]), has("*L"))
-		if has("-") {
-			m = down(m.id, m.voter, time.Minute)
-		} else if has("?") {
-			m = down(m.id, m.voter, time.Second)
-		}
-		m.self, m.traits = has("L"), traits{Zone: strings.Trim(word[:1], "x"), Cache: has("C"), NonVoter: has("N")}
-		members = append(members, m)
-	}
-	return members
-}
-
-// settleVoters applies the membership changes that decide proposes until there are no more. It returns the IDs of the
-// resulting voters, separated by spaces.
-func settleVoters(t *testing.T, members []memberHealth, maxVoters int) string {
-	t.Helper()
-
-	find := func(match func(memberHealth) bool) *memberHealth { return &members[slices.IndexFunc(members, match)] }
-	for range 100 {
-		next, ok := decide(members, maxVoters, voterDelay, time.Hour)
-		if !ok {
-			var voters []string
-			for _, m := range members {
-				if m.voter {
-					voters = append(voters, string(m.id))
-				}
-			}
-			return strings.Join(voters, " ")
-		}
-
-		m := find(func(m memberHealth) bool { return m.id == next.id })
-		if next.kind == "resign" {
-			m.self = false
-			find(func(m memberHealth) bool { return m.alive && slices.Contains(eligibleVoters(members), m.id) }).self = true
-			continue
-		}
-
-		before := hasLiveMajority(members)
-		if m.voter = next.kind == "promote"; m.voter && m.NonVoter || before && !hasLiveMajority(members) {
-			t.Fatalf("the action %v gives a vote to a non-voter or loses the live majority: %+v", next, members)
-		}
-	}
-
-	t.Fatalf("the voters haven't settled after 100 actions: %+v", members)
-	return ""
-}
-
-func hasLiveMajority(members []memberHealth) bool {
-	lead := 0
-	for _, m := range members {
-		if m.voter && m.alive {
-			lead++
-		} else if m.voter {
-			lead--
-		}
-	}
-	return lead > 0
-}
-
-func TestVotersAreChosenByHealthZoneAndSettings(t *testing.T) {
-	for _, c := range []struct {
-		name          string
-		max           int
-		members, want string
-	}{
-		{"without zones all vote", 7, "x1L x2 x3 x4", "x1 x2 x3 x4"},
-		{"one node replaces a dead voter", 3, "x1L x2* x3*- x4 x5 x6", "x1 x2 x4"},
-		{"a far node doesn't", 3, "x1L x2* x3*- x4N", "x1 x2 x3"},
-		{"a voter gives up its vote", 7, "x1L x2* x3*N", "x1 x2"},
-		{"so does the leader", 3, "x1LN x2* x3* x4", "x2 x3 x4"},
-		{"and the only voter", 1, "x1LN x2", "x2"},
-		{"not while it is needed", 7, "x1L x2*- x3*N", "x1 x2 x3"},
-		{"not if no other node may vote", 7, "x1LN x2*N", "x1 x2"},
-		{"votes spread over zones", 3, "a1L a2* a3* b1 b2 c1", "a1 b1 c1"},
-		{"not while a voter is in doubt", 3, "a1L a2* b1*? c1", "a1 a2 b1"},
-		{"a dead zone's vote moves", 3, "a1L a2 b1* b2 c1*- c2-", "a1 a2 b1"},
-		{"in the zone if possible", 3, "a1L a2 b1* c1*- c2", "a1 b1 c2"},
-		{"no zone gets half of the votes", 7, "a1L a2* b1* c1*", "a1 b1 c1"},
-		{"seven of nine", 7, "a1L a2 a3 b1 b2 b3 c1 c2 c3", "a1 a2 a3 b1 b2 c1 c2"},
-		{"a cache doesn't vote", 7, "x1L x2* x3* x4C x5*C x6*C-", "x1 x2 x3"},
-		{"not even beside one node", 7, "x1L x2C", "x1"},
-		{"one breaks the tie of two nodes", 7, "x1L x2* x3C x4C", "x1 x2 x3"},
-		{"and of two zones", 7, "a1L a2 a3C b1 b2 c1C", "a1 a2 b1 b2 c1"},
-		{"another one if it is dead", 7, "x1L x2* x3*C- x4C", "x1 x2 x4"},
-		{"caches vote if no other node may", 7, "x1LC x2C x3C x4N", "x1 x2 x3"},
-	} {
-		if got := settleVoters(t, parseMembers(c.members), c.max); got != c.want {
-			t.Errorf("%s: voters = %s, want %s", c.name, got, c.want)
-		}
-	}
-}
-
-// For random clusters with random failures, the choice of voters must converge. With three or more zones, no zone may
-// end up with half of the votes or more.
-func TestVotersSettleAndSurviveEachZone(t *testing.T) {
-	random := rand.New(rand.NewPCG(1, 2))
-	for range 2000 {
-		text, zones := "a0L", map[string]bool{"a": true}
-		for i := range random.IntN(10) {
-			zone, marks := string(rune('a'+random.IntN(4))), []string{"", "", "", "C", "N"}[random.IntN(5)]
-			if marks == "" {
-				zones[zone] = true
-			}
-			text += fmt.Sprint(" ", zone, i+1, marks, []string{"", "*", "-", "*-"}[random.IntN(4)])
-		}
-
-		members, maxVoters := parseMembers(text), 3+random.IntN(5)
-		settleVoters(t, members, maxVoters)
-
-		for i := range members {
-			members[i].alive, members[i].aliveFor, members[i].deadFor, members[i].caughtUp = true, time.Minute, 0, true
-		}
-		voters := settleVoters(t, members, maxVoters)
-		for zone := range zones {
-			if len(zones) >= 3 && 2*strings.Count(voters, zone) >= len(strings.Fields(voters)) {
-				t.Fatalf("members %s with at most %d voters: voters = %s, want fewer than half in each zone",
-					text, maxVoters, voters)
-			}
-		}
-	}
-}
 
 // editConfig changes a node's settings for its next start.
 func (m *testNode) editConfig(edit func(*Config)) {
@@ -174,7 +47,7 @@ func TestNonVoterNeverVotesOrLeads(t *testing.T) {
 		startAll(nodes...)
 		only := nodes[1].cluster
 
-		time.Sleep(2 * voterDelay)
+		time.Sleep(2 * health.VoterDelay)
 		if _, index := only.raft.Committed(); index != 1 {
 			t.Errorf("the Raft configuration changed at index %d, want the initial one from index 1 unchanged", index)
 		}
@@ -218,7 +91,7 @@ func TestNoDemotionThatLosesTheMajority(t *testing.T) {
 		rest[0].editConfig(nonVoter)
 		rest[1].kill()
 		startAll(rest[0])
-		time.Sleep(2 * voterDelay)
+		time.Sleep(2 * health.VoterDelay)
 		ldr = waitLeader(t, nodes)
 		ldr.mustPut("a", "1")
 		startAll(rest[1])

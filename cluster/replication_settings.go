@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"pier/cluster/health"
 	"pier/internal/model"
 	"pier/internal/wait"
 )
@@ -39,8 +40,8 @@ type replicationRequest struct {
 // The nodes then copy or release blobs in the background.
 //
 // SetReplication returns ErrBadSetting if the values contradict each other. Unless force is true, it also returns
-// ErrBadSetting if the cluster has too few nodes for the values, and ErrWouldStopPushes if too few of the nodes are
-// working.
+// ErrBadSetting if the cluster has too few nodes for the values, and health.ErrWouldStopPushes if too few of the nodes
+// are working.
 func (m *membership) SetReplication(
 	ctx context.Context, options model.ReplicationOptions, force bool,
 ) (model.Replication, error) {
@@ -50,7 +51,7 @@ func (m *membership) SetReplication(
 			return err
 		}
 		return m.reads.readIndex(ctx)
-	}, ErrBadSetting, ErrWouldStopPushes)
+	}, ErrBadSetting, health.ErrWouldStopPushes)
 
 	return m.node.Replication(), err
 }
@@ -68,7 +69,7 @@ func (m *membership) setReplicationHere(ctx context.Context, request replication
 		}
 
 		if !request.Force {
-			if err := m.askMembers(ctx).checkReplication(request.Options); err != nil {
+			if err := checkReplication(m.askMembers(ctx), request.Options); err != nil {
 				return err
 			}
 		}
@@ -78,13 +79,12 @@ func (m *membership) setReplicationHere(ctx context.Context, request replication
 }
 
 // checkReplication returns an error if the cluster has too few nodes, or too few working nodes, for new settings.
-func (s Status) checkReplication(options model.ReplicationOptions) error {
-	if err := options.CheckNodes(s.now.layout.WithCapacity()); err != nil {
+func checkReplication(status health.Status, options model.ReplicationOptions) error {
+	if err := options.CheckNodes(status.Layout().WithCapacity()); err != nil {
 		return fmt.Errorf("%w: %w", ErrBadSetting, err)
 	}
 
-	after := newScenario(s.Nodes, s.Settings.With(options))
-	return s.explain(checkNoWorse(s.now, after), departure{})
+	return status.CheckSettings(status.Settings.With(options))
 }
 
 // IgnoredFlag is a command-line flag of this node that is overridden by a cluster-wide setting.

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/cluster/health"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
 	"pier/internal/late"
@@ -35,8 +36,8 @@ var sharedErrors = []error{
 	errRemoved,
 	ErrNotMember,
 	ErrOutdatedDisk,
-	ErrWouldLoseQuorum,
-	ErrLastReplica,
+	health.ErrWouldLoseQuorum,
+	health.ErrLastReplica,
 	ErrCantLead,
 	ErrNodeUnknown,
 	rotation.ErrRotating,
@@ -45,7 +46,7 @@ var sharedErrors = []error{
 	ErrTokenExpired,
 	ErrTokenUsed,
 	ErrCopied,
-	ErrWouldStopPushes,
+	health.ErrWouldStopPushes,
 	ErrBadSetting,
 	ErrDeparting,
 	errStateDamaged,

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"pier/cluster/health"
 	"pier/cluster/raftnet"
 	"pier/cluster/rotation"
 	"pier/cluster/transport"
@@ -82,7 +83,7 @@ func (a rotationAdapter) CallAccept(ctx context.Context, id model.NodeID, secret
 func (a rotationAdapter) Reports(ctx context.Context) []rotation.Member {
 	members := a.Members()
 	reports := make([]rotation.Member, len(members))
-	peerrpc.Each(members, func(i int, member Member) {
+	peerrpc.Each(members, func(i int, member health.Member) {
 		r, err := a.report(ctx, member.ID)
 		if err != nil {
 			r = report{SecretFault: "the node doesn't answer: " + rootCause(err).Error()}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/cluster/health"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
 	"pier/internal/wait"
@@ -109,7 +110,7 @@ func (c *stateComparer) lookForIntactPeer(ctx context.Context) {
 	defer cancel()
 
 	var found atomic.Bool
-	peerrpc.Each(c.node.Members(), func(_ int, member Member) {
+	peerrpc.Each(c.node.Members(), func(_ int, member health.Member) {
 		if !member.Self && c.node.peers.call(ctx, member.ID, "checksums", uint64(math.MaxUint64), nil) == nil {
 			found.Store(true)
 		}
@@ -124,13 +125,13 @@ func (c *Cluster) HasReadyPeer() bool {
 	return c.state.Damage() == nil && c.stateComparer.readyPeer.Load()
 }
 
-// FindReadyPeer asks all members, and returns the result of Status.HasReadyPeer. It needs no quorum, and doesn't count
-// the replicas.
+// FindReadyPeer asks all members, and returns the result of health.Status.HasReadyPeer. It needs no quorum, and doesn't
+// count the replicas.
 func (n *node) FindReadyPeer(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 
-	status := Status{Nodes: n.statusOfMembers(ctx)}
+	status := health.Status{Nodes: n.statusOfMembers(ctx)}
 	return status.HasReadyPeer()
 }
 

@@ -1,77 +1,25 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net/http"
 	"slices"
 	"sync"
 	"time"
 
 	"pier/cluster/gossip"
-	"pier/cluster/raftnet"
+	"pier/cluster/health"
 	"pier/cluster/transport"
 	"pier/internal/model"
 	"pier/internal/peerrpc"
 	"pier/internal/peerstats"
 )
 
-// Status describes the cluster as seen from this node, including what the other members report about themselves.
-type Status struct {
-	ClusterID string
-	Name      string // the name of the node that collected the status
-	Leader    model.NodeID
-	Term      uint64
-	Quorum    bool // whether this node can reach a working majority of the voters
-	Healthy   bool
-	Problems  []string // why the cluster isn't healthy, and any misplaced virtual IP address, as sentences
-	Outlook
-
-	// Settings are the replication settings in effect. Unless SettingsDecided is true, they come from this node's flags.
-	Settings        model.Replication
-	SettingsDecided bool
-	Nodes           []NodeStatus
-
-	now     scenario
-	lagging bool // whether other nodes have applied changes that this node currently can't get
-}
-
-// NodeStatus describes one member. The fields that the member reports itself, including Version, are empty if it didn't
-// respond.
-type NodeStatus struct {
-	Member
-	AppliedIndex uint64
-	Stats
-	Started time.Time
-	// stuck is true for a voter that doesn't accept new entries (see markStuckVoters), and for a stalled leader.
-	stuck bool
-	// NotVoting explains why a voter currently takes no part in elections. It is empty otherwise.
-	NotVoting string
-	// WaitingFor says what a drain, leave or removal of this member is waiting for, no matter which node runs the
-	// command.
-	WaitingFor string
-	// Unreachable lists the members that this member can't reach, although they respond to the node that collected the
-	// status.
-	Unreachable []Member
-	SlowDisk    bool
-	// LogStalled is true for a leader that has been unable to commit for so long that pushes fail.
-	LogStalled bool
-	// Stopping is true for a member that only waits for its transfers before it stops.
-	Stopping bool
-
-	waits   map[model.NodeID]string         // what the departures that this member coordinates are waiting for
-	answers bool                            // whether the member responded to the status request
-	links   map[model.NodeID]peerstats.Link // the member's connections to other members
-	fit     bool                            // whether the member responded, is ready, and is allowed to vote
-}
-
-// report is a node's description of itself. It is the response to the "status", "measure" and "figures"
-// RPCs.
+// report is a node's description of itself. It is the response to the "status", "measure" and "figures" RPCs.
 type report struct {
 	AppliedIndex uint64
-	Figures      Stats // filled in only by the "figures" RPC
+	Figures      health.Stats // filled in only by the "figures" RPC
 	Version      string
 	Started      time.Time
 	Member       bool     // whether the node is ready, is able to vote, and hasn't been removed
@@ -87,7 +35,7 @@ type report struct {
 	BlobDiskSlow  bool          `json:",omitempty"` // like DiskSlow, for the disk that holds the blobs
 	Leads         bool
 	LastIndex     uint64 // index of the last entry in the node's Raft log
-	Traits        traits
+	Traits        health.Traits
 
 	// Links describes the node's connections to the voters and the storage nodes.
 	Links map[model.NodeID]peerstats.Link `json:",omitempty"`
@@ -115,7 +63,7 @@ type report struct {
 
 // hasLog reports whether the member is at most one batch of entries behind commitIndex.
 func (r report) hasLog(commitIndex uint64) bool {
-	return r.AppliedIndex+raftnet.MaxAppend >= commitIndex
+	return health.HasLog(r.AppliedIndex, commitIndex)
 }
 
 // caughtUp reports whether the member has nearly all committed entries and is ready to vote.
@@ -293,67 +241,46 @@ func (c *Cluster) UDPUnreachable(ctx context.Context) []model.NodeID {
 
 // Status asks every member about itself and its replicas, which takes a few seconds at most. Unreachable members and a
 // lost quorum are reported in the result. Status returns an error only if the local state can't be read.
-func (m *membership) Status(ctx context.Context) (Status, error) {
+func (m *membership) Status(ctx context.Context) (health.Status, error) {
 	id, err := m.node.records.ClusterID()
 	if err != nil {
-		return Status{}, err
+		return health.Status{}, err
 	}
 
 	status := m.askMembers(ctx)
-	if !slices.EqualFunc(status.Nodes, m.node.Members(), NodeStatus.hasDutiesOf) {
+	if !slices.EqualFunc(status.Nodes, m.node.Members(), health.NodeStatus.HasDutiesOf) {
 		// This node caught up while it was asking, so the member list that it used is stale.
 		status = m.askMembers(ctx)
 	}
 
 	status.ClusterID = id
-	status.now.census = m.replicas.Census(ctx, status.now.layout, status.backlogs())
-	if status.lagging {
-		// The census covers only the pushes that this node knows about, so it can't vouch for any node.
-		status.now.census.Unconfirmed = slices.Sorted(maps.Keys(status.now.health))
-	}
-	status.summarize()
+	status.Census = m.replicas.Census(ctx, status.Layout(), status.Backlogs())
+	status.Summarize()
 
 	return status, nil
 }
 
-// hasDutiesOf reports whether n and m describe the same node, and agree on everything that affects voting and the
-// placement of blobs.
-func (n NodeStatus) hasDutiesOf(m Member) bool {
-	sameShare := n.Zone == m.Zone && n.Capacity == m.Capacity && n.Away == m.Away && n.Draining == m.Draining
-	return n.ID == m.ID && n.Votes == m.Votes && sameShare
-}
-
 // askMembers builds a partial status from the members' own reports. It doesn't check where the replicas are.
-func (m *membership) askMembers(parent context.Context) Status {
+func (m *membership) askMembers(parent context.Context) health.Status {
 	ctx, cancel := context.WithTimeout(parent, 2*time.Second)
 	defer cancel()
 
 	read := make(chan error, 1)
 	go func() { read <- m.reads.readIndex(ctx) }()
 
-	nodes := m.node.statusOfMembers(ctx)
-	for i := range nodes {
-		for _, other := range nodes {
-			nodes[i].WaitingFor = cmp.Or(nodes[i].WaitingFor, other.waits[nodes[i].ID])
-
-			if other.answers && nodes[i].links[other.ID].Silent {
-				nodes[i].Unreachable = append(nodes[i].Unreachable, other.Member)
-			}
-		}
-	}
-
+	status := health.Status{Nodes: m.node.statusOfMembers(ctx)}
 	readErr := <-read
-	m.node.markStuckVoters(parent, nodes)
+	m.node.markStuckVoters(parent, &status)
 
-	isAhead := func(n NodeStatus) bool { return n.AppliedIndex > m.node.state.AppliedIndex() }
+	isAhead := status.NewestApplied() > m.node.state.AppliedIndex()
 
-	status := Status{Name: m.node.cfg.Name, Term: m.node.Term(), Nodes: nodes}
+	status.Name = m.node.cfg.Name
+	status.Term = m.node.Term()
 	status.Quorum = readErr == nil || errors.Is(readErr, ErrBehind)
-	status.lagging = readErr != nil && (status.Quorum || slices.ContainsFunc(nodes, isAhead))
+	status.Lagging = readErr != nil && (status.Quorum || isAhead)
 	status.Leader, _ = m.node.Leader()
 	status.Settings = m.node.Replication()
 	status.SettingsDecided = m.node.ReplicationDecided()
-	status.now = newScenario(nodes, status.Settings)
 
 	return status
 }
@@ -364,58 +291,37 @@ const catchUpTimeout = 2 * time.Second
 
 // markStuckVoters finds the voters that respond, but don't accept new entries. The size of a voter's lag can't tell,
 // because a busy voter is often hundreds of entries behind, and a stuck one may lack only one.
-func (n *node) markStuckVoters(ctx context.Context, nodes []NodeStatus) {
+func (n *node) markStuckVoters(ctx context.Context, status *health.Status) {
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 
-	newest := max(n.state.AppliedIndex(), newestApplied(nodes))
-	peerrpc.Each(nodes, func(i int, member NodeStatus) {
-		if !member.Votes || !member.fit || member.stuck || member.AppliedIndex == newest {
+	nodes := status.Nodes
+	newest := max(n.state.AppliedIndex(), status.NewestApplied())
+	peerrpc.Each(nodes, func(i int, member health.NodeStatus) {
+		if !member.Votes || !member.Fit || member.Stuck || member.AppliedIndex == newest {
 			return
 		}
 
 		if member.Self {
-			nodes[i].stuck = n.state.WaitApplied(ctx, newest) != nil
+			nodes[i].Stuck = n.state.WaitApplied(ctx, newest) != nil
 		} else {
-			nodes[i].stuck = n.peers.call(ctx, member.ID, "applied", newest, nil) != nil
+			nodes[i].Stuck = n.peers.call(ctx, member.ID, "applied", newest, nil) != nil
 		}
 	})
 }
 
-// newestApplied returns the highest log index that any of the nodes has reported as applied.
-func newestApplied(nodes []NodeStatus) uint64 {
-	var newest uint64
-	for _, n := range nodes {
-		newest = max(newest, n.AppliedIndex)
-	}
-
-	return newest
-}
-
-// backlogs returns, for each node that responded, how many blobs it still has to fetch.
-func (s Status) backlogs() map[model.NodeID]model.Backlog {
-	backlogs := make(map[model.NodeID]model.Backlog)
-	for _, n := range s.Nodes {
-		if n.answers {
-			backlogs[n.ID] = model.Backlog{Missing: n.BlobsMissing, Displaced: n.Displaced, Oldest: n.MissingFor}
-		}
-	}
-
-	return backlogs
-}
-
 // statusOfMembers asks all members for their reports at the same time.
-func (n *node) statusOfMembers(ctx context.Context) []NodeStatus {
+func (n *node) statusOfMembers(ctx context.Context) []health.NodeStatus {
 	members := n.Members()
-	nodes := make([]NodeStatus, len(members))
-	peerrpc.Each(members, func(i int, member Member) { nodes[i] = n.statusOf(ctx, member) })
+	nodes := make([]health.NodeStatus, len(members))
+	peerrpc.Each(members, func(i int, member health.Member) { nodes[i] = n.statusOf(ctx, member) })
 
 	return nodes
 }
 
 // statusOf asks a member for its report, and corrects the member's gossip state according to whether it responds.
-func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
-	status := NodeStatus{Member: member}
+func (n *node) statusOf(ctx context.Context, member health.Member) health.NodeStatus {
+	status := health.NodeStatus{Member: member}
 	status.Version = ""
 	if member.ID == n.id {
 		status.Cluster = n.advertise // Right after a recovery, the configuration has only a placeholder address.
@@ -438,14 +344,14 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 	}
 
 	status.State = gossip.Alive
-	status.answers = true
-	status.fit = r.Member || r.Stopping // A node of version 0.6.0 denies being a member while it is stopping.
+	status.Answers = true
+	status.Fit = r.Member || r.Stopping // A node of version 0.6.0 denies being a member while it is stopping.
 	status.Stopping = r.Stopping
-	status.waits = r.Waits
-	status.links = r.Links
+	status.Waits = r.Waits
+	status.Links = r.Links
 	status.SlowDisk = r.hasSlowDisk()
 	status.LogStalled = r.LogStalled && member.Role == "leader"
-	status.stuck = status.LogStalled
+	status.Stuck = status.LogStalled
 	status.AppliedIndex = r.AppliedIndex
 	status.Stats = r.Figures
 	status.Version = r.Version
@@ -455,31 +361,4 @@ func (n *node) statusOf(ctx context.Context, member Member) NodeStatus {
 	}
 
 	return status
-}
-
-// summarize derives the Outlook, Problems and Healthy fields from the members' reports.
-func (s *Status) summarize() {
-	free := make(map[model.NodeID]int64)
-	for _, n := range s.Nodes {
-		if n.answers {
-			free[n.ID] = n.Room
-		}
-	}
-
-	s.Outlook = s.now.outlook(free)
-	if !s.Quorum { // The cluster can be without a leader even though all nodes respond.
-		s.CanFail = -1
-	}
-	if _, isStalled := s.stalledLeader(); isStalled {
-		s.CanFail = -1
-	}
-	if !s.mayHaveBlobs() { // An empty registry lacks no replicas, even while a node is down.
-		s.UnderReplicated = false
-	}
-
-	s.Problems = slices.Concat(s.clusterProblems(), s.nodeProblems(), s.bucketProblems())
-	s.Healthy = len(s.Problems) == 0
-
-	// keepalived is a separate service, which may start only once the cluster is healthy.
-	s.Problems = append(s.Problems, s.virtualIPProblems()...)
 }

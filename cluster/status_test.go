@@ -1,87 +1,14 @@
 package cluster
 
 import (
-	"slices"
 	"testing"
 	"time"
 
 	"pier/cluster/gossip"
-	"pier/cluster/raftnet"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
 	"pier/test/kit/tier"
 )
-
-func TestStatusDetectsALaggingNode(t *testing.T) {
-	for _, c := range []struct {
-		name string
-		node NodeStatus
-		want bool
-	}{
-		{"has all", NodeStatus{AppliedIndex: 1000}, false},
-		{"blobs on their way", NodeStatus{AppliedIndex: 1000, Stats: Stats{BlobsMissing: 9, MissingFor: time.Second}},
-			false},
-		{"blobs that don't come", NodeStatus{AppliedIndex: 1000, Stats: Stats{BlobsMissing: 1, MissingFor: time.Minute}},
-			true},
-		{"still marked as away", NodeStatus{AppliedIndex: 1000, Member: Member{Node: model.Node{Away: true}}}, true},
-		{"log on its way", NodeStatus{AppliedIndex: 1000 - raftnet.MaxAppend}, false},
-		{"log that doesn't come", NodeStatus{AppliedIndex: 999 - raftnet.MaxAppend}, true},
-	} {
-		if got := c.node.lag(1000) != ""; got != c.want {
-			t.Errorf("%s: the node lags = %v, want %v", c.name, got, c.want)
-		}
-	}
-}
-
-func TestHealthyMeansOneNodeCanFail(t *testing.T) {
-	ready := func(role string) NodeStatus {
-		return NodeStatus{Member: Member{Role: role, Node: model.Node{Capacity: 1}}, answers: true, fit: true}
-	}
-	dead, deadNonvoter := ready("voter"), ready("nonvoter")
-	dead.answers, dead.fit, deadNonvoter.answers, deadNonvoter.fit = false, false, false, false
-	cache, deadCache := ready("nonvoter"), deadNonvoter
-	cache.Capacity, deadCache.Capacity = 0, 0
-	full := ready("voter")
-	full.Full = true
-	for name, c := range map[string]struct {
-		nodes   []NodeStatus
-		canFail int
-		healthy bool
-	}{
-		"one":              {[]NodeStatus{ready("leader")}, 0, true},
-		"two":              {[]NodeStatus{ready("leader"), ready("voter")}, 0, true},
-		"three":            {[]NodeStatus{ready("leader"), ready("voter"), ready("voter")}, 1, true},
-		"one doesn't vote": {[]NodeStatus{ready("leader"), ready("voter"), ready("nonvoter")}, 0, false},
-		"five": {[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), ready("voter"), ready("voter")},
-			2, true},
-		"one of five dead":  {[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), ready("voter"), dead}, 1, false},
-		"one of three dead": {[]NodeStatus{ready("leader"), ready("voter"), dead}, 0, false},
-		"one disk is full":  {[]NodeStatus{ready("leader"), ready("voter"), full}, 0, false},
-		"two of four dead":  {[]NodeStatus{ready("leader"), ready("voter"), dead, deadNonvoter}, -1, false},
-		"two and a cache":   {[]NodeStatus{ready("leader"), ready("voter"), cache}, 0, true},
-		"caches are dead":   {[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), deadCache, deadCache}, 1, false},
-		"a nonvoter is dead": {
-			[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), deadNonvoter}, 0, false,
-		},
-		"more than can vote": {[]NodeStatus{ready("leader"), ready("voter"), ready("voter"), ready("nonvoter")}, 1, true},
-	} {
-		s := Status{Quorum: true, Nodes: c.nodes}
-		for i, n := range s.Nodes {
-			s.Nodes[i].ID, s.Nodes[i].Votes = model.NodeID(rune('a'+i)), n.Role != "nonvoter"
-		}
-		s.now = newScenario(s.Nodes, model.Replication{})
-		s.summarize()
-		if s.CanFail != c.canFail || s.Healthy != c.healthy {
-			t.Errorf("%s: CanFail = %d, Healthy = %t; want %d, %t", name, s.CanFail, s.Healthy, c.canFail, c.healthy)
-		}
-
-		s.Quorum = false
-		s.summarize()
-		if s.CanFail != -1 || s.Healthy {
-			t.Errorf("%s, without a quorum: CanFail = %d, Healthy = %t; want -1, false", name, s.CanFail, s.Healthy)
-		}
-	}
-}
 
 func TestStoppedNodeHasLeftAndKilledNodeIsDead(t *testing.T) {
 	tier.Full(t)
@@ -109,26 +36,37 @@ func TestStoppedNodeHasLeftAndKilledNodeIsDead(t *testing.T) {
 	})
 }
 
-func TestEmptyRegistryLacksNoReplicas(t *testing.T) {
-	for blobs, want := range map[int64][]string{
-		0: {"c does not answer"},
-		1: {"some layers have too few replicas", "c does not answer"},
-	} {
-		s := Status{Quorum: true}
-		for _, id := range []model.NodeID{"a", "b", "c"} {
-			n := NodeStatus{Member: Member{Node: model.Node{ID: id, Capacity: 1}}, answers: id != "c", fit: id != "c"}
-			n.Votes = true
-			s.Nodes = append(s.Nodes, n)
-		}
-		s.Nodes[0].Blobs = blobs
-		s.now = newScenario(s.Nodes, model.Replication{})
+// A voter whose Raft log hangs must not count towards the cluster's fault tolerance, even though it responds to
+// requests and lacks only one entry.
+func TestVoterCountsOnlyWhileItAcceptsEntries(t *testing.T) {
+	tier.Full(t)
 
-		s.summarize()
-		if s.Healthy || !slices.Equal(s.Problems, want) {
-			t.Errorf("with %d blobs, the problems are %q, want %q", blobs, s.Problems, want)
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestCluster(t).startNodes(3)
+		first := waitLeader(t, nodes)
+		stuck, other := without(nodes, first)[0], without(nodes, first)[1]
+
+		wantCanFail := func(want int) {
+			t.Helper()
+
+			status, err := first.cluster.Status(t.Context())
+			if err != nil || status.CanFail != want || status.Healthy != (want > 0) {
+				t.Errorf("%d nodes can fail, with the problems %q (%v); want %d", status.CanFail, status.Problems, err, want)
+			}
+
+			reasons, err := first.cluster.CheckStop(t.Context(), []model.NodeID{other.cluster.ID()})
+			if approved := len(reasons) == 0; err != nil || approved != (want > 0) {
+				t.Errorf("CheckStop = %q, %v; want approval only if a node can fail", reasons, err)
+			}
 		}
-		if s.UnderReplicated != (blobs > 0) {
-			t.Errorf("with %d blobs, UnderReplicated = %t, want %t", blobs, s.UnderReplicated, blobs > 0)
-		}
-	}
+
+		release := stuck.hangLog()
+		defer release()
+		first.mustPut("a", "1")
+		wantCanFail(0)
+
+		release()
+		time.Sleep(time.Minute)
+		wantCanFail(1)
+	})
 }

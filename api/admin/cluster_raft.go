@@ -14,6 +14,7 @@ import (
 	"pier/api/certs/acme"
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cluster/health"
 	"pier/cluster/rotation"
 	"pier/fsm"
 	"pier/internal/model"
@@ -148,7 +149,7 @@ func (c RaftCluster) SetReplication(ctx context.Context, r client.ReplicationReq
 	}
 
 	settings, err := c.Cluster.SetReplication(ctx, options, r.Force)
-	if cluster.IsUnsafe(err) {
+	if health.IsUnsafe(err) {
 		// The message spells out the command, because the web UI and `pier apply` have no --force of their own.
 		err = Conflict("%v; repair or add a node first, or use `pier cluster set --force`", err)
 		return client.Replication{}, model.Blamef("write-quorum", err, "pushes would stop; repair or add a node first")
@@ -191,11 +192,11 @@ func (c RaftCluster) Transfer(ctx context.Context, r client.TransferRequest) err
 }
 
 // findNode resolves a node's name or ID to its ID. It fails if no member matches, or if several share the name.
-func findNode(members []cluster.Member, nameOrID string) (model.NodeID, error) {
+func findNode(members []health.Member, nameOrID string) (model.NodeID, error) {
 	// A new node usually has the name of the member that it replaces, but its peers learn that only a moment after it has
 	// joined. Until then, a command would act on the dead member, while the operator means the running node.
-	isBeingReplaced := slices.ContainsFunc(members, func(m cluster.Member) bool {
-		return m.Name == nameOrID && cluster.IsPlaceholder(m.Cluster)
+	isBeingReplaced := slices.ContainsFunc(members, func(m health.Member) bool {
+		return m.Name == nameOrID && health.IsPlaceholder(m.Cluster)
 	})
 
 	var matches []model.NodeID
@@ -242,10 +243,10 @@ func ClusterError(err error) error {
 		return refuse(http.StatusConflict, apierr.Conflict, err)
 	case errors.Is(err, cluster.ErrBadSetting):
 		return invalid(err)
-	case errors.Is(err, cluster.ErrLastReplica):
+	case errors.Is(err, health.ErrLastReplica):
 		return Conflict("%v; start the node if it is down, and let `pier cluster drain` copy its blobs first; "+
 			"or use --force to continue without them", err)
-	case cluster.IsUnsafe(err):
+	case health.IsUnsafe(err):
 		return Conflict("%v; repair or add a node first, or use --force to continue anyway", err)
 	}
 	return cluster.AsUnavailable(err)

@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"pier/cluster"
+	"pier/cluster/health"
 	"pier/internal/model"
 )
 
 // findNode must refuse a name that could mean either a dead member or its replacement. Otherwise a drain could be
 // approved for the dead member, and the operator would then stop the live one.
 func TestNameOfAReplacedNodeIsAmbiguous(t *testing.T) {
-	members := []cluster.Member{
+	members := []health.Member{
 		{Node: model.Node{ID: "healthy", Name: "n1", Cluster: "10.0.0.1:7000"}},
 		{Node: model.Node{ID: "dead", Name: "n2", Cluster: "replaced-by-new:0"}},
 		{Node: model.Node{ID: "new", Cluster: "10.0.0.2:7000"}}, // Its name isn't known yet.

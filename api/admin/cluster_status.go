@@ -5,12 +5,12 @@ import (
 	"slices"
 
 	"pier/api/client"
-	"pier/cluster"
+	"pier/cluster/health"
 )
 
 // describeCluster converts the cluster's status to its API representation, with the nodes sorted by zone.
-func describeCluster(s cluster.Status) client.Status {
-	nodes := convertAll(s.Nodes, describeNode)
+func describeCluster(s health.Status) client.Status {
+	nodes := convertAll(s.Nodes, func(n health.NodeStatus) client.NodeStatus { return describeNode(s, n) })
 	slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int { return cmp.Compare(a.Zone, b.Zone) })
 
 	status := client.Status{
@@ -44,7 +44,7 @@ func describeCluster(s cluster.Status) client.Status {
 	return status
 }
 
-func describeNode(n cluster.NodeStatus) client.NodeStatus {
+func describeNode(s health.Status, n health.NodeStatus) client.NodeStatus {
 	if hasResponded := n.Version != ""; !hasResponded {
 		n.Blobs = client.NotComputed
 		n.BlobsMissing = client.NotComputed
@@ -62,13 +62,13 @@ func describeNode(n cluster.NodeStatus) client.NodeStatus {
 		Draining:     n.Draining,
 		LogStalled:   n.LogStalled,
 		NotVoting:    n.NotVoting,
-		WaitingFor:   n.WaitingFor,
+		WaitingFor:   s.WaitingFor(n.ID),
 		AppliedIndex: n.AppliedIndex,
 		Version:      n.Version,
 		Started:      n.Started,
 		Zone:         n.Zone,
 		NeverVotes:   n.NonVoter,
-		Unreachable:  convertAll(n.Unreachable, func(m cluster.Member) string { return m.Name }),
+		Unreachable:  convertAll(s.Unreachable(n), func(m health.Member) string { return m.Name }),
 
 		Capacity:     n.Capacity,
 		Blobs:        n.Blobs,
@@ -93,7 +93,7 @@ func describeNode(n cluster.NodeStatus) client.NodeStatus {
 	}
 }
 
-func describeZones(s cluster.Status) []client.ZoneStatus {
+func describeZones(s health.Status) []client.ZoneStatus {
 	var zones []client.ZoneStatus
 	for _, z := range s.Zones {
 		zone := client.ZoneStatus{
@@ -115,7 +115,7 @@ func describeZones(s cluster.Status) []client.ZoneStatus {
 }
 
 // describeCopying sums up the replication work that the nodes still have to do. It returns nil if there is none.
-func describeCopying(nodes []cluster.NodeStatus) *client.Copying {
+func describeCopying(nodes []health.NodeStatus) *client.Copying {
 	var remaining client.Copying
 	var storedBytes int64
 	for _, node := range nodes {
@@ -129,7 +129,7 @@ func describeCopying(nodes []cluster.NodeStatus) *client.Copying {
 	remaining.Surplus = max(0, remaining.Surplus)
 
 	// While a node is unreachable, surplus replicas are waiting for it to return, not for a transfer to finish.
-	anyUnreachable := slices.ContainsFunc(nodes, func(n cluster.NodeStatus) bool { return n.Version == "" })
+	anyUnreachable := slices.ContainsFunc(nodes, func(n health.NodeStatus) bool { return n.Version == "" })
 	isRebalancing := remaining.Surplus > 0 && !anyUnreachable
 	if remaining.Missing == 0 && !isRebalancing {
 		return nil

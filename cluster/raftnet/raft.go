@@ -18,9 +18,6 @@ import (
 	"pier/internal/model"
 )
 
-// MaxAppend is the maximum number of entries that the leader sends to a follower in one request.
-const MaxAppend = 512
-
 const (
 	// minRPCTimeout is the lower bound of RPCTimeout. It is short so that Raft reconnects soon after a link recovers.
 	minRPCTimeout = 3 * time.Second
@@ -160,7 +157,7 @@ func (r *Raft) raftConfig(id model.NodeID) *raft.Config {
 	cfg.LeaderLeaseTimeout = r.cfg.Timeout * 3 / 4 // This is almost twice the longest gap between heartbeats.
 
 	cfg.CommitTimeout = commitTimeout
-	cfg.MaxAppendEntries = MaxAppend
+	cfg.MaxAppendEntries = model.MaxAppend
 	cfg.BatchApplyCh = true
 
 	cfg.TrailingLogs = r.cfg.TrailingLogs

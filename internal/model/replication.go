@@ -78,3 +78,7 @@ type Backlog struct {
 	Displaced int64         // blobs that other nodes keep because the node has no free space
 	Oldest    time.Duration // how long the oldest of the Missing blobs has been missing
 }
+
+// MaxAppend is the maximum number of log entries that the leader sends to a follower in one request. A node may be that
+// far behind and still count as healthy.
+const MaxAppend = 512

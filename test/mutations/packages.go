@@ -13,6 +13,7 @@ var targets = []target{
 		{"layout.go", "return order >= 0", "A tie has been handled before."},
 		{"tolerance.go", "if replicas < len(zones) {", "With one zone for each replica, both branches need all zones."},
 	}},
+	{dir: "cluster/health", minScore: 100},
 	{dir: "api/access/auth", minScore: 99.7, maxUncovered: 53, equivalents: []equivalent{
 		{"namespaces.go", "if rank[group] == 0 || turns[namespace] <= rank[group] {", "It assigns the same rank again."},
 		{

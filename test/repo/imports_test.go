@@ -27,6 +27,7 @@ var arrows = map[string][]string{
 	"fsm":                {},
 	"cluster/transport":  {},
 	"cluster/raftlog":    {},
+	"cluster/health":     {"blobsync/placement"},
 	"cluster/raftnet":    {"cluster/transport", "cluster/raftlog"},
 	"cluster/gossip":     {"cluster/transport"},
 	"cluster/rotation":   {"cluster/transport"},
@@ -55,8 +56,8 @@ var arrows = map[string][]string{
 	"api/admin": {
 		"api/access/accounts", "api/access/auth", "api/access/httpguard", "api/access/sso", "api/apierr", "api/audit",
 		"api/certs", "api/certs/acme", "api/client", "api/history", "api/request", "blobsync", "cluster",
-		"cluster/rotation", "fsm", "images", "images/bucket", "images/inspect", "images/mirror", "images/overview",
-		"images/propose", "images/remote", "images/report", "images/webhook",
+		"cluster/health", "cluster/rotation", "fsm", "images", "images/bucket", "images/inspect", "images/mirror",
+		"images/overview", "images/propose", "images/remote", "images/report", "images/webhook",
 	},
 	"api/ui/html": {"api/client"},
 	"api/ui": {
@@ -64,8 +65,8 @@ var arrows = map[string][]string{
 		"api/ui/html", "fsm", "images", "images/inspect", "images/overview", "images/propose", "images/report",
 	},
 	"cluster": {
-		"blobsync/placement", "cluster/gossip", "cluster/raftlog", "cluster/raftnet", "cluster/rotation",
-		"cluster/transport",
+		"blobsync/placement", "cluster/gossip", "cluster/health", "cluster/raftlog", "cluster/raftnet",
+		"cluster/rotation", "cluster/transport",
 	},
 	"blobsync": {"blobsync/placement", "blobsync/store"},
 	"api": {
@@ -96,9 +97,9 @@ var arrows = map[string][]string{
 	"cmd/pier/node": {
 		"api", "api/access/auth", "api/access/httpguard", "api/admin", "api/apierr", "api/audit", "api/backup",
 		"api/certs", "api/certs/acme", "api/client", "api/registry", "blobsync", "blobsync/store", "cluster",
-		"cluster/raftlog", "cluster/records", "cluster/transport", "cmd/pier/config", "cmd/pier/datadir",
-		"cmd/pier/doctor", "cmd/pier/repair", "fsm", "images", "images/bucket", "images/mirror", "images/overview",
-		"images/propose", "images/remote", "images/webhook",
+		"cluster/health", "cluster/raftlog", "cluster/records", "cluster/transport", "cmd/pier/config",
+		"cmd/pier/datadir", "cmd/pier/doctor", "cmd/pier/repair", "fsm", "images", "images/bucket", "images/mirror",
+		"images/overview", "images/propose", "images/remote", "images/webhook",
 	},
 	"cmd/pier/apply": {
 		"api/access/auth", "api/access/sso", "api/client", "fsm", "images", "images/mirror", "images/webhook",
@@ -107,13 +108,13 @@ var arrows = map[string][]string{
 	"cmd/pier/config":  {"api/certs", "api/certs/acme", "cmd/pier/datadir", "images/remote"},
 	"cmd/pier/datadir": {"blobsync/store", "cluster"},
 	"cmd/pier/doctor": {
-		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cluster/transport",
-		"cmd/pier/config", "cmd/pier/datadir", "fsm",
+		"api/audit", "api/certs", "api/client", "blobsync", "blobsync/store", "cluster", "cluster/health",
+		"cluster/transport", "cmd/pier/config", "cmd/pier/datadir", "fsm",
 	},
 	"cmd/pier/demo":        {"api/client"},
 	"cmd/pier/clientcheck": {"api/client", "images/inspect"},
 	"cmd/pier/provision": {
-		"api/access/auth", "api/client", "cluster", "cmd/pier/config", "cmd/pier/datadir",
+		"api/access/auth", "api/client", "cluster", "cluster/health", "cmd/pier/config", "cmd/pier/datadir",
 		"cmd/pier/node", // Only the tests start nodes.
 	},
 	"cmd/pier/repair":    {"blobsync/store", "cluster", "cmd/pier/datadir", "fsm"},

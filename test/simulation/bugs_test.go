@@ -49,7 +49,7 @@ var bugs = []bug{
 		{"blobsync/second_copy.go", "layout.Quorum() == 1", "true"},
 	}},
 	{"blocked-voter-counts-as-alive", []edit{
-		{"cluster/reconcile.go", "2*silent > others", "2*silent > others && false"},
+		{"cluster/health/voters.go", "2*silent > others", "2*silent > others && false"},
 	}},
 	{"repeated-upload-trusts-the-object", []edit{
 		{"fsm/blobs.go", "c.doubtObject(h)", ""},
@@ -79,10 +79,10 @@ var bugs = []bug{
 		{"images/manifests.go", "m.log.Wait(ctx, caller, propose.LatestUnlessCutOff)", "error(nil), error(nil)"},
 	}},
 	{"status-trusts-the-placement", []edit{
-		{"cluster/status.go", "status.now.census = m.replicas.Census(", "_ = m.replicas.Census("},
+		{"cluster/status.go", "status.Census = m.replicas.Census(", "_ = m.replicas.Census("},
 	}},
 	{"stop-is-approved-although-pushes-fail", []edit{
-		{"cluster/membership_ok_to_stop.go", "pushes: status.checkPushesWithout(d)", "pushes: nil"},
+		{"cluster/membership_ok_to_stop.go", "pushes: status.CheckPushesWithout(d)", "pushes: nil"},
 	}},
 	{"one-full-disk-evicts-everywhere", []edit{
 		{"images/mirror/evict.go", "extent := e.m.measureShortage(ctx, size)", "extent := totalShortage"},
@@ -100,16 +100,16 @@ var bugs = []bug{
 		{"images/mirror/delay.go", `isNewTag := last == "" && !isPending`, `isNewTag := move.from == ""; _ = isPending`},
 	}},
 	{"replacement-is-recognized-only-by-its-id", []edit{
-		{"cluster/reconcile_replacement.go", "m.id == id || m.address == old.lastAddress", "m.id == id"},
+		{"cluster/health/voters_replacement.go", "m.ID == id || m.Address == old.LastAddress", "m.ID == id"},
 	}},
 	{"flags-override-the-settings", []edit{
 		{"cluster/replication_settings.go", "return settings\n", "return settings.With(n.cfg.ReplicationFlags)\n"},
 	}},
 	{"drained-node-counts-as-running", []edit{
-		{"cluster/membership_ok_to_stop.go", "bool { return n.Draining }", "bool { return false }"},
+		{"cluster/health/departure.go", "bool { return n.Draining }", "bool { return false }"},
 	}},
 	{"restart-probe-does-not-wait-for-the-vote", []edit{
-		{"cluster/status_health.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
+		{"cluster/status_self.go", "if n.hasPredecessor() {", "if true { return nil } else {"},
 		// A node with an empty disk also waits for its silent predecessor in these two ways, which would hide the bug.
 		{"cmd/pier/node/catch_up.go", "status.CheckReplicated()", "status.CheckCopied()"},
 		{"cmd/pier/node/catch_up.go", "status.CheckSilentMembers()", "nil"},
@@ -224,9 +224,9 @@ var bugs = []bug{
 	}},
 	{"stop-check-counts-drained-nodes", []edit{
 		{
-			"cluster/membership_ok_to_stop.go",
-			"s.now.without(d).stop(isDrained).checkPushes()",
-			"s.now.without(d).checkPushes()",
+			"cluster/health/departure.go",
+			"!d.Permanent {\n\t\treturn after.stop(isDrained).checkPushes()",
+			"!d.Permanent {\n\t\treturn after.checkPushes()",
 		},
 	}},
 	{"bad-disk-read-skips-catch-up", []edit{

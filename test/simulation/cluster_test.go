@@ -11,11 +11,11 @@ import (
 
 	"pier/api/client"
 	"pier/cluster"
-	"pier/cluster/raftnet"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
+	"pier/internal/model"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 )
@@ -31,7 +31,7 @@ const (
 	shortLog = 16
 	// longLog is the initial length of the Raft log in seeds that don't truncate it. It exceeds what a leader sends in one
 	// request.
-	longLog = 2 * raftnet.MaxAppend
+	longLog = 2 * model.MaxAppend
 	// tailedSize is the minimum size of an upload that nodes replicate while it is still arriving.
 	tailedSize = largeLayer / 4
 

@@ -9,6 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cluster/health"
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/repair"
 )
@@ -274,7 +275,7 @@ func (s *simulation) leader() *node {
 // awaitMembershipChange returns as soon as the leader adds a member or changes an address, or else after a second.
 func (s *simulation) awaitMembershipChange(leader *node) {
 	before := leader.Cluster().Members()
-	sameAddress := func(a, b cluster.Member) bool { return a.Cluster == b.Cluster }
+	sameAddress := func(a, b health.Member) bool { return a.Cluster == b.Cluster }
 
 	for range 1000 {
 		if !slices.EqualFunc(before, leader.Cluster().Members(), sameAddress) {

@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cluster/health"
 	"pier/internal/disk"
 )
 
@@ -47,7 +48,7 @@ func (d *Doctor) checkMembership() client.Finding {
 // checkVoters warns if the cluster has more voters than --max-voters allows. That happens after the setting is lowered,
 // because the leader doesn't demote voters that are running.
 func (d *Doctor) checkVoters() client.Finding {
-	voters := slices.DeleteFunc(d.Cluster.Members(), func(m cluster.Member) bool {
+	voters := slices.DeleteFunc(d.Cluster.Members(), func(m health.Member) bool {
 		return m.Role == "nonvoter" || !m.Up
 	})
 	if len(voters) <= d.Config.MaxVoters {

@@ -11,7 +11,7 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/backup"
 	"pier/api/client"
-	"pier/cluster"
+	"pier/cluster/health"
 	"pier/cmd/pier/datadir"
 	"pier/images/bucket"
 	"pier/images/propose"
@@ -41,7 +41,7 @@ func (p *parts) newBucket() *bucket.Bucket {
 	})
 }
 
-func (p *parts) addBucketStats(stats *cluster.Stats) {
+func (p *parts) addBucketStats(stats *health.Stats) {
 	mode := p.bucket.Mode()
 	if mode == model.NoBucket {
 		return

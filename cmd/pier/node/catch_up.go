@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"pier/cluster"
+	"pier/cluster/health"
 	"pier/cmd/pier/datadir"
 	"pier/internal/logqueue"
 	"pier/internal/wait"
@@ -106,7 +107,7 @@ func (p *parts) checkRestart() error {
 		delay = undialableStandInDelay
 	}
 
-	mayStandIn := !c.behind || catchUpErr == nil || errors.Is(catchUpErr, cluster.ErrSilentMember)
+	mayStandIn := !c.behind || catchUpErr == nil || errors.Is(catchUpErr, health.ErrSilentMember)
 	if standsIn := mayStandIn && time.Since(c.spared) >= delay; standsIn {
 		return nil
 	}
@@ -133,7 +134,7 @@ func (p *parts) checkCaughtUp() error {
 	}
 
 	// A cluster that has just formed doesn't have to wait for a status.
-	mayBeSilent := func(m cluster.Member) bool { return m.State != "alive" }
+	mayBeSilent := func(m health.Member) bool { return m.State != "alive" }
 	if c.behind && (hasBlobs || slices.ContainsFunc(p.cluster.Members(), mayBeSilent)) {
 		return c.members
 	}

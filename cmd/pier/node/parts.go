@@ -22,6 +22,7 @@ import (
 	"pier/api/certs/acme"
 	"pier/blobsync"
 	"pier/cluster"
+	"pier/cluster/health"
 	"pier/cluster/records"
 	"pier/cluster/transport"
 	"pier/cmd/pier/config"
@@ -344,11 +345,11 @@ func (p *parts) close() {
 }
 
 // clusterStats returns the storage statistics that `pier cluster status` shows for this node.
-func (p *parts) clusterStats() cluster.Stats {
+func (p *parts) clusterStats() health.Stats {
 	blobs := p.blobs.Stats()
 	stateFile := p.state.CompactionStats()
 
-	stats := cluster.Stats{
+	stats := health.Stats{
 		Blobs:        blobs.Blobs,
 		BlobsMissing: blobs.Missing,
 		MissingFor:   blobs.OldestMissing,
@@ -417,7 +418,7 @@ func (p *parts) apiStats() api.NodeStats {
 
 	_, hasLeader := p.cluster.Leader()
 	members := p.cluster.Members()
-	voters := slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return m.Role == "nonvoter" })
+	voters := slices.DeleteFunc(slices.Clone(members), func(m health.Member) bool { return m.Role == "nonvoter" })
 
 	return api.NodeStats{
 		Version:      p.opts.Version,

@@ -7,7 +7,7 @@ import (
 	"pier/api"
 )
 
-// reportVirtualIP returns cluster.Stats.VirtualIPs for the value of the setting virtual-ip, which may be empty.
+// reportVirtualIP returns health.Stats.VirtualIPs for the value of the setting virtual-ip, which may be empty.
 func reportVirtualIP(setting string) map[string]bool {
 	if setting == "" {
 		return map[string]bool{}

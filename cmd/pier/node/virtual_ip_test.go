@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/cluster"
+	"pier/cluster/health"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/test/kit/bubble"
@@ -30,9 +30,9 @@ func TestVirtualIPReportSurvivesJSONEncoding(t *testing.T) {
 		"127.0.0.100":   {"127.0.0.100": false},
 		"2001:DB8:0::1": {"2001:db8::1": false},
 	} {
-		message, _ := json.Marshal(cluster.Stats{VirtualIPs: reportVirtualIP(setting)})
+		message, _ := json.Marshal(health.Stats{VirtualIPs: reportVirtualIP(setting)})
 
-		var got cluster.Stats
+		var got health.Stats
 		err := json.Unmarshal(message, &got)
 		if d := diff.Of(want, got.VirtualIPs); err != nil || d != "" {
 			t.Errorf("the decoded report for %q (error: %v) differs %s", setting, err, d)

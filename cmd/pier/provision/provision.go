@@ -13,6 +13,7 @@ import (
 	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cluster/health"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/internal/wait"
@@ -209,7 +210,7 @@ func (p *plan) certificateProblem(ctx context.Context) (string, error) {
 func (p *plan) countNodes(status client.Status) int {
 	count := 1
 	for _, node := range status.Nodes {
-		if node.Cluster == p.clusterAddress() || cluster.IsPlaceholder(node.Cluster) {
+		if node.Cluster == p.clusterAddress() || health.IsPlaceholder(node.Cluster) {
 			continue
 		}
 

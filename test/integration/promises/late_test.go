@@ -10,6 +10,7 @@ import (
 
 	"pier/api/client"
 	"pier/cluster"
+	"pier/cluster/health"
 	"pier/cmd/pier/config"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -292,7 +293,7 @@ func TestInterruptedDrainIsUndoneAfterAnEarlierGap(t *testing.T) {
 
 // isDrained reports whether the state of one node marks another as drained.
 func isDrained(asked, x *harness.Node) bool {
-	return slices.ContainsFunc(asked.Cluster().Members(), func(m cluster.Member) bool {
+	return slices.ContainsFunc(asked.Cluster().Members(), func(m health.Member) bool {
 		return m.Name == x.Name && m.Draining
 	})
 }

@@ -1,4 +1,4 @@
-package cluster
+package health
 
 import (
 	"maps"
@@ -56,44 +56,36 @@ type scenario struct {
 	stopping   []model.NodeID // the nodes that only wait for their transfers before they stop
 }
 
-// newScenario models the cluster as its members have reported it. The census of replicas is left empty.
-func newScenario(members []NodeStatus, settings model.Replication) scenario {
-	var nodes []model.Node
-	var broken [][2]model.NodeID
-	var stalled, unreadable, stopping []model.NodeID
-	health := make(map[model.NodeID]placement.Health)
-	for _, n := range members {
-		nodes = append(nodes, n.Node)
-		for _, other := range n.Unreachable {
-			broken = append(broken, [2]model.NodeID{n.ID, other.ID})
+// scenario models the cluster as its members have reported it.
+func (s Status) scenario() scenario {
+	now := scenario{layout: s.Layout(), health: make(map[model.NodeID]placement.Health), census: s.Census}
+
+	for _, n := range s.Nodes {
+		for _, other := range s.Unreachable(n) {
+			now.broken = append(now.broken, [2]model.NodeID{n.ID, other.ID})
 		}
 
-		if n.FetchStalls {
-			stalled = append(stalled, n.ID)
+		if n.FetchStalls && !s.ignoresStalls {
+			now.stalled = append(now.stalled, n.ID)
 		}
 		if n.ReadsFail {
-			unreadable = append(unreadable, n.ID)
+			now.unreadable = append(now.unreadable, n.ID)
 		}
 		if n.Stopping {
-			stopping = append(stopping, n.ID)
+			now.stopping = append(now.stopping, n.ID)
 		}
 
-		if n.answers && !n.StateHalted {
-			health[n.ID] = placement.Health{
-				Serves: true, Stores: n.takesPushes() && !n.LowOnSpace, Elects: n.fit && !n.stuck,
+		if n.Answers && !n.StateHalted {
+			now.health[n.ID] = placement.Health{
+				Serves:      true,
+				Stores:      !n.Full && !n.LowOnSpace && n.DiskFault == "",
+				Elects:      n.Fit && !n.Stuck,
 				LacksBucket: n.LacksBucket,
 			}
 		}
 	}
 
-	return scenario{
-		layout:     placement.New(nodes, settings),
-		health:     health,
-		broken:     broken,
-		stalled:    stalled,
-		unreadable: unreadable,
-		stopping:   stopping,
-	}
+	return now
 }
 
 // reliable returns a connected copy of the scenario that doesn't count on the disks of nodes that can't read or fetch

@@ -1,4 +1,4 @@
-package cluster
+package health
 
 import (
 	"errors"
@@ -25,7 +25,7 @@ func (s Status) HasReadyPeer() bool {
 }
 
 func (n NodeStatus) isReadyPeer() bool {
-	return !n.Self && n.Capacity > 0 && n.answers && !n.CatchingUp && !n.StateHalted && !n.Stopping
+	return !n.Self && n.Capacity > 0 && n.Answers && !n.CatchingUp && !n.StateHalted && !n.Stopping
 }
 
 // CheckCopied returns nil if this node has fetched all the blobs that it can get. Like those of CheckReplicated, its
@@ -41,7 +41,7 @@ func (s Status) checkCopied(selected func(NodeStatus) bool) error {
 
 	// A node whose downloads keep failing no longer counts as fetching, but it will try again.
 	hasSource := func(g placement.Group) bool { return len(g.Nodes) > 0 && !g.Arriving }
-	canCopy := slices.ContainsFunc(s.now.census.Groups, hasSource)
+	canCopy := slices.ContainsFunc(s.Census.Groups, hasSource)
 
 	for _, n := range s.Nodes {
 		isCopying := n.Fetching || (n.Overdue && canCopy)
@@ -56,7 +56,8 @@ func (s Status) checkCopied(selected func(NodeStatus) bool) error {
 // CheckReplicated returns nil if the nodes have made all the replicas that they can make, and the loss of one more disk
 // would lose no blob. It ignores blobs that no member has, and asks for no more replicas than the settings do.
 func (s Status) CheckReplicated() error {
-	if err := s.checkCopied(func(n NodeStatus) bool { return s.now.health[n.ID].Stores }); err != nil {
+	now := s.scenario()
+	if err := s.checkCopied(func(n NodeStatus) bool { return now.health[n.ID].Stores }); err != nil {
 		return err
 	}
 
@@ -64,15 +65,15 @@ func (s Status) CheckReplicated() error {
 	disks := make(map[model.NodeID]placement.Health)
 	allAnswer := true
 	for _, n := range s.Nodes {
-		disks[n.ID] = placement.Health{Serves: n.answers}
-		allAnswer = allAnswer && (n.answers || n.Capacity == 0)
+		disks[n.ID] = placement.Health{Serves: n.Answers}
+		allAnswer = allAnswer && (n.Answers || n.Capacity == 0)
 	}
 
 	// A blob without replicas is lost, unless a silent node has it.
 	isLost := func(g placement.Group) bool { return allAnswer && len(g.Nodes) == 0 }
-	census := placement.Census{Groups: slices.DeleteFunc(slices.Clone(s.now.census.Groups), isLost)}
+	census := placement.Census{Groups: slices.DeleteFunc(slices.Clone(s.Census.Groups), isLost)}
 
-	if s.now.layout.Tolerance(disks, census).Pulls < min(1, s.Replicas-1) {
+	if now.layout.Tolerance(disks, census).Pulls < min(1, s.Replicas-1) {
 		return errors.New("some layers have too few replicas on working nodes; see `pier cluster status`")
 	}
 
@@ -82,7 +83,7 @@ func (s Status) CheckReplicated() error {
 // CheckSilentMembers returns an error if a member doesn't respond, and stopping one more node would stop pushes. That
 // is where automation ends up if it replaces machines at new addresses, and doesn't let the old nodes leave.
 func (s Status) CheckSilentMembers() error {
-	isSilent := func(n NodeStatus) bool { return !n.answers && (n.Votes || n.Capacity > 0) }
+	isSilent := func(n NodeStatus) bool { return !n.Answers && (n.Votes || n.Capacity > 0) }
 	if s.CanFail < 1 && slices.ContainsFunc(s.Nodes, isSilent) {
 		return ErrSilentMember
 	}

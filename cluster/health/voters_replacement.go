@@ -1,10 +1,8 @@
-package cluster
+package health
 
 import (
 	"slices"
 	"strings"
-
-	"github.com/hashicorp/raft"
 
 	"pier/internal/model"
 )
@@ -16,39 +14,40 @@ const (
 	replacedSuffix = ":0"
 )
 
-// replacedBy returns the placeholder address for a member that is being replaced by the node with the given ID.
-func replacedBy(id model.NodeID) raft.ServerAddress {
-	return raft.ServerAddress(replacedPrefix + string(id) + replacedSuffix)
-}
+// ReplacedBy returns the placeholder address for a member that is being replaced by the node with the given ID.
+func ReplacedBy(id model.NodeID) string { return replacedPrefix + string(id) + replacedSuffix }
+
+// IsReplaced reports whether an address is a result of ReplacedBy.
+func IsReplaced(address string) bool { return strings.HasPrefix(address, replacedPrefix) }
 
 // successor returns the ID of the new node that has taken over m's address, or false if m isn't being replaced. A
 // placeholder with m's own ID doesn't count: it only means that an existing member has moved to m's address.
-func (m memberHealth) successor() (id model.NodeID, replaced bool) {
-	name, isPlaceholder := strings.CutPrefix(m.address, replacedPrefix)
+func (m Observation) successor() (id model.NodeID, replaced bool) {
+	name, isPlaceholder := strings.CutPrefix(m.Address, replacedPrefix)
 	id = model.NodeID(strings.TrimSuffix(name, replacedSuffix))
 
-	return id, isPlaceholder && id != m.id
+	return id, isPlaceholder && id != m.ID
 }
 
 // replaces reports whether m has taken the place of the member old. The ID in the placeholder isn't enough to tell: a
 // node that restarts while it joins comes back with another ID, but at the same address.
-func (m memberHealth) replaces(old memberHealth) bool {
+func (m Observation) replaces(old Observation) bool {
 	id, replaced := old.successor()
-	return replaced && (m.id == id || m.address == old.lastAddress)
+	return replaced && (m.ID == id || m.Address == old.LastAddress)
 }
 
 // canRetire reports whether a dead member can be removed because a working node has replaced it.
-func canRetire(members []memberHealth, dead memberHealth) bool {
+func canRetire(members []Observation, dead Observation) bool {
 	// A member without a record is left over from an interrupted join. It never served clients, so nothing has to take
 	// over from it.
-	if _, replaced := dead.successor(); replaced && !dead.recorded {
+	if _, replaced := dead.successor(); replaced && !dead.Recorded {
 		return true
 	}
 
-	return slices.ContainsFunc(members, func(m memberHealth) bool {
+	return slices.ContainsFunc(members, func(m Observation) bool {
 		// A node with an outdated disk can't vote before all voters have answered it, and the dead member never will.
-		waitsToVote := m.recorded && m.hasLog
-		works := m.alive && (m.voter || m.caughtUp || waitsToVote)
+		waitsToVote := m.Recorded && m.HasLog
+		works := m.Alive && (m.Voter || m.CaughtUp || waitsToVote)
 		return works && m.replaces(dead)
 	})
 }
@@ -56,14 +55,13 @@ func canRetire(members []memberHealth, dead memberHealth) bool {
 // replacesVoter reports whether m replaces a member that is still a voter, in which case m must not be promoted yet.
 // Otherwise the machine that both members ran on would account for two votes, and a three-node cluster would
 // permanently lose its majority if that machine failed again.
-func replacesVoter(members []memberHealth, m memberHealth) bool {
-	return slices.ContainsFunc(members, func(old memberHealth) bool { return old.voter && m.replaces(old) })
+func replacesVoter(members []Observation, m Observation) bool {
+	return slices.ContainsFunc(members, func(old Observation) bool { return old.Voter && m.replaces(old) })
 }
 
-// hasPredecessor reports whether a member that this node replaces is still waiting to be retired.
-func (n *node) hasPredecessor() bool {
-	self := memberHealth{id: n.id, address: n.advertise}
-	return slices.ContainsFunc(n.expectedHealth(), self.replaces)
+// HasPredecessor reports whether the node with the given ID and address replaces a member that has yet to be retired.
+func HasPredecessor(members []Observation, id model.NodeID, address string) bool {
+	return slices.ContainsFunc(members, Observation{ID: id, Address: address}.replaces)
 }
 
 // IsPlaceholder reports whether a member's address only stands in for one that another node has taken over.

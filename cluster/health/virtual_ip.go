@@ -1,4 +1,4 @@
-package cluster
+package health
 
 import (
 	"slices"
@@ -9,7 +9,7 @@ import (
 // names of their holders. Nodes in different subnets can have different addresses.
 func (s Status) MisplacedVirtualIPs() map[string][]string {
 	mayHaveUnknownHolder := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool {
-		return n.answers && n.VirtualIPs == nil
+		return n.Answers && n.VirtualIPs == nil
 	})
 
 	misplaced := make(map[string][]string)

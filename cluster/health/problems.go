@@ -1,14 +1,11 @@
-package cluster
+package health
 
 import (
 	"cmp"
-	"errors"
 	"slices"
-	"time"
 
 	"github.com/dustin/go-humanize/english"
 
-	"pier/cluster/raftnet"
 	"pier/internal/model"
 )
 
@@ -43,9 +40,9 @@ func (s Status) clusterProblems() []string {
 		problems = append(problems, problem)
 	}
 
-	problems = append(problems, s.linkProblems(departure{})...)
+	problems = append(problems, s.linkProblems(Departure{})...)
 
-	if s.lagging {
+	if s.Lagging {
 		problems = append(problems, "this node lacks the latest changes, so it can't count the replicas; ask another node")
 	}
 
@@ -97,10 +94,10 @@ func (s Status) bucketProblems() []string {
 }
 
 // linkProblems names the broken links among the members that remain after a departure.
-func (s Status) linkProblems(d departure) []string {
+func (s Status) linkProblems(d Departure) []string {
 	var problems []string
 	for _, from := range s.Nodes {
-		for _, to := range from.Unreachable {
+		for _, to := range s.Unreachable(from) {
 			if !d.includes(from.Node) && !d.includes(to.Node) {
 				problems = append(problems, from.label()+" can't reach "+to.label()+" at its cluster port")
 			}
@@ -113,7 +110,7 @@ func (s Status) linkProblems(d departure) []string {
 // mayHaveBlobs reports whether any node that responded stores blobs, lacks blobs, or can't tell yet. It is also true if
 // so many nodes are down that they could hold all replicas of a blob.
 func (s Status) mayHaveBlobs() bool {
-	if s.ReplicasUnknown || s.PullsCanFail < 0 || len(s.now.census.Groups) > 0 {
+	if s.ReplicasUnknown || s.PullsCanFail < 0 || len(s.Census.Groups) > 0 {
 		return true
 	}
 
@@ -122,13 +119,13 @@ func (s Status) mayHaveBlobs() bool {
 
 // nodeProblems lists the most important problem of each node that has one. A problem of all nodes is listed once.
 func (s Status) nodeProblems() []string {
-	newest := newestApplied(s.Nodes)
+	newest := s.NewestApplied()
 
 	var problems []string
 	affected := make(map[string]int)
 	for _, n := range s.Nodes {
 		problem := cmp.Or(n.fault(), n.lag(newest))
-		if problem == "" && !s.lagging && slices.Contains(s.now.census.Unconfirmed, n.ID) {
+		if problem == "" && !s.Lagging && slices.Contains(s.Census.Unconfirmed, n.ID) {
 			problem = "has not confirmed its replicas yet"
 		}
 
@@ -145,14 +142,11 @@ func (s Status) nodeProblems() []string {
 	return problems
 }
 
-// label returns the member's name for use in messages, or its ID if the name is unknown.
-func (m Member) label() string { return cmp.Or(m.Name, string(m.ID)) }
-
 // fault says why the node isn't fully operational, or returns "" if it is. The result is a phrase to put after the
 // node's name.
 func (n NodeStatus) fault() string {
 	switch {
-	case !n.answers:
+	case !n.Answers:
 		return "does not answer"
 	case n.Stopping:
 		return "is stopping"
@@ -168,11 +162,11 @@ func (n NodeStatus) fault() string {
 		return "can't write to its disk"
 	case n.ReadsFail:
 		return "can't read some of its layers"
-	case !n.fit:
+	case !n.Fit:
 		return "is not ready to take part in the cluster yet"
-	case n.stuck && n.SlowDisk:
+	case n.Stuck && n.SlowDisk:
 		return "has a slow disk"
-	case n.stuck && !n.LogStalled:
+	case n.Stuck && !n.LogStalled:
 		return "does not keep up with the Raft log"
 	}
 
@@ -185,7 +179,7 @@ func (n NodeStatus) lag(newest uint64) string {
 	switch {
 	case n.SlowDisk:
 		return "has a slow disk"
-	case n.AppliedIndex+raftnet.MaxAppend < newest:
+	case !HasLog(n.AppliedIndex, newest):
 		return "is still catching up with the Raft log"
 	case n.Away: // No blobs are placed on a node that is marked as away, so BlobsMissing wouldn't show this lag.
 		return "is back, but has not been given its share of the layers yet"
@@ -194,46 +188,4 @@ func (n NodeStatus) lag(newest uint64) string {
 	}
 
 	return ""
-}
-
-func (f Stats) takesPushes() bool { return !f.Full && f.DiskFault == "" }
-
-// DiskFailure returns the error with which the disk rejected a write to the Raft log or the state. It returns nil if no
-// such write has failed.
-func (n *node) DiskFailure() error { return n.cfg.Disk.Failure() }
-
-// Alone reports whether this node has been without a leader for longer than an election takes, which suggests that it
-// can't reach a majority.
-func (n *node) Alone() bool {
-	return n.raft.Leaderless() > max(3*n.cfg.RaftTimeout, 2*time.Second)
-}
-
-// CheckRejoined returns nil once this node is fully back in service after a start: it has caught up with the leader
-// and, if it is meant to be a voter, it votes. Otherwise the error says what the node is still waiting for.
-// CheckRejoined doesn't contact other nodes.
-func (n *node) CheckRejoined() error {
-	if !n.IsReady() || !n.hasAppliedBoot() {
-		return errors.New("this node has not caught up with a leader yet")
-	}
-
-	if n.hasPredecessor() {
-		return errors.New("the leader has not yet retired the member that this node replaces")
-	}
-
-	members := n.expectedHealth()
-	shouldVote := votersAfterPromotions(members, n.cfg.MaxVoters)[n.id]
-	if !shouldVote {
-		return nil
-	}
-
-	isVoter := slices.ContainsFunc(members, func(m memberHealth) bool { return m.self && m.voter })
-	if !isVoter {
-		return errors.New("the leader has not made this node a voter yet")
-	}
-
-	if reason := n.NotVoting(); reason != "" {
-		return errors.New("this node does not vote yet: " + reason)
-	}
-
-	return nil
 }
