@@ -57,7 +57,8 @@ func (s Status) checkCopied(selected func(NodeStatus) bool) error {
 // would lose no blob. It ignores blobs that no member has, and asks for no more replicas than the settings do.
 func (s Status) CheckReplicated() error {
 	now := s.scenario()
-	if err := s.checkCopied(func(n NodeStatus) bool { return now.health[n.ID].Stores }); err != nil {
+	stores := func(n NodeStatus) bool { return now.health[n.ID].Stores }
+	if err := s.checkCopied(stores); err != nil {
 		return err
 	}
 

@@ -59,6 +59,9 @@ func TestLeaderChoosesTheNextMembershipChange(t *testing.T) {
 		"not while it lags":   {members: []Observation{a, behind(up("b", false))}},
 		"not while it drains": {members: []Observation{a, draining(up("b", false))}},
 		"not at once":         {members: []Observation{a, b, c, aliveFor(time.Second, up("d", false))}},
+		"after the delay": {
+			members: []Observation{a, b, c, aliveFor(VoterDelay, up("d", false))}, want: Action{Promote, "d"},
+		},
 		"at once if a voter is missing": {
 			members: []Observation{a, b, aliveFor(0, up("c", false))}, want: Action{Promote, "c"},
 		},
@@ -96,6 +99,7 @@ func TestLeaderChoosesTheNextMembershipChange(t *testing.T) {
 			members: []Observation{a, b, down("c", true, time.Hour)}, want: Action{MarkAway, "c"},
 		},
 		"the return too":                {members: []Observation{a, b, away(c)}, want: Action{MarkBack, "c"}},
+		"not within the repair delay":   {members: []Observation{a, b, down("c", true, 15*time.Minute)}},
 		"not without a record":          {members: []Observation{a, b, unrecorded(down("c", true, time.Hour))}},
 		"a leader never demotes itself": {max: 1, members: []Observation{asLeader(down("a", true, time.Minute)), b}},
 		"live voters are never demoted": {max: 1, members: []Observation{a, b, c}},
@@ -227,6 +231,7 @@ func TestVotersAreChosenByHealthZoneAndSettings(t *testing.T) {
 		{"a cache doesn't vote", 7, "x1L x2* x3* x4C x5*C x6*C-", "x1 x2 x3"},
 		{"not even beside one node", 7, "x1L x2C", "x1"},
 		{"one breaks the tie of two nodes", 7, "x1L x2* x3C x4C", "x1 x2 x3"},
+		{"also in their own zone", 7, "a1C a2L a3*", "a1 a2 a3"},
 		{"and of two zones", 7, "a1L a2 a3C b1 b2 c1C", "a1 a2 b1 b2 c1"},
 		{"another one if it is dead", 7, "x1L x2* x3*C- x4C", "x1 x2 x4"},
 		{"caches vote if no other node may", 7, "x1LC x2C x3C x4N", "x1 x2 x3"},
@@ -276,10 +281,11 @@ func TestEligibleVotersLeaveOutThoseThatShouldNotVote(t *testing.T) {
 
 func TestPendingPromotionsArePredicted(t *testing.T) {
 	for members, want := range map[string][]model.NodeID{
-		"x1L x2 x3 x4":    {"x1", "x2", "x3"},
-		"x1L x2- x3N x4":  {"x1", "x4"},
-		"a1L a2 b1 b2 c1": {"a1", "b1", "c1"},
-		"x1L x2* x3*- x4": {"x1", "x2", "x3", "x4"},
+		"x1L x2 x3 x4":     {"x1", "x2", "x3"},
+		"x1L x2- x3N x4":   {"x1", "x4"},
+		"a1L a2 b1 b2 c1":  {"a1", "b1", "c1"},
+		"x1L x2* x3C x4*C": {"x1", "x2", "x4"},
+		"x1L x2* x3*- x4":  {"x1", "x2", "x3", "x4"},
 	} {
 		got := slices.Sorted(maps.Keys(VotersAfterPromotions(parseMembers(members), 3)))
 		if !slices.Equal(got, want) {

@@ -13,7 +13,12 @@ var targets = []target{
 		{"layout.go", "return order >= 0", "A tie has been handled before."},
 		{"tolerance.go", "if replicas < len(zones) {", "With one zone for each replica, both branches need all zones."},
 	}},
-	{dir: "cluster/health", minScore: 100},
+	{dir: "cluster/health", minScore: 100, maxUncovered: 22, equivalents: []equivalent{
+		{
+			"voters.go", "if len(zones) < 3 || maxVoters <= 3 || largestZone == 1 {",
+			"Three zones can always supply three voters, so the loop returns three too.",
+		},
+	}},
 	{dir: "api/access/auth", minScore: 99.7, maxUncovered: 53, equivalents: []equivalent{
 		{"namespaces.go", "if rank[group] == 0 || turns[namespace] <= rank[group] {", "It assigns the same rank again."},
 		{
