@@ -274,8 +274,8 @@ func (a *announcer) notify(
 
 	sizes := make(map[model.NodeID]int64)
 	for i, response := range responses {
-		if response.Size != nil {
-			sizes[chain[i]] = *response.Size
+		if errs[i] == nil {
+			sizes[chain[i]] = response.Size
 		}
 	}
 	return sizes, errs
@@ -287,7 +287,7 @@ func (s server) handleUploads(mux *http.ServeMux) {
 
 	follow := func(_ context.Context, notice uploadNotice) (tailProgress, error) {
 		err := s.fetches.tailed.handle(notice)
-		return tailProgress{Size: new(s.store.Tailed.SizeOf(notice.Name))}, err
+		return tailProgress{Size: s.store.Tailed.SizeOf(notice.Name)}, err
 	}
 	mux.Handle("POST /blobs/uploads/follow", peerrpc.Handler(maxMessageSize, follow))
 

@@ -32,8 +32,8 @@ const (
 
 // tailProgress is the response to an uploadNotice.
 type tailProgress struct {
-	// Size is the number of bytes that the node has copied. Version 0.3.0 doesn't send it.
-	Size *int64
+	// Size is the number of bytes that the node has copied.
+	Size int64
 }
 
 // pacer slows one upload down while the fastest write quorum falls behind.

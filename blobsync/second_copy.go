@@ -98,7 +98,6 @@ func (r *replicationRequest) hasWorkingNode() bool {
 	return false
 }
 
-// Version 0.4.0 treats these endpoints like ensureEndpoint, which is slower but also correct.
 const (
 	// secondCopyEndpoint is like ensureEndpoint, but doesn't wait for an fsync. The manifest's blobs share one later.
 	secondCopyEndpoint = "ensure?second=1"
