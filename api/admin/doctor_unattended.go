@@ -141,7 +141,7 @@ func WithFindings(status client.Status, s *httpguard.Session, findings []client.
 	// The status names a misplaced address too, but its other fields don't show that clients fail without one.
 	problems := slices.Concat(problemsBeyondStatus(findings), checkVirtualIPs(status))
 	status.HasCriticalFinding = slices.ContainsFunc(problems, func(f client.Finding) bool { return f.Critical })
-	status.Outage = status.ShowsOutage()
+	status.Outage = !status.TakesPushes || status.LacksLayers || status.HasCriticalFinding
 
 	if s.MayMonitor() {
 		status.Findings = problemsBeyondStatus(findings)

@@ -75,9 +75,6 @@ type Status struct {
 	Nodes []NodeStatus `json:"nodes"`
 }
 
-// ShowsOutage derives Outage from the fields that version 0.5.0 also sends.
-func (s Status) ShowsOutage() bool { return !s.TakesPushes || s.LacksLayers || s.HasCriticalFinding }
-
 // PendingUpgrade describes an upgrade that hasn't been finalized yet.
 type PendingUpgrade struct {
 	// HasOldNodes is true while some nodes have yet to start with the new version.

@@ -36,7 +36,6 @@ func showStatus(s *cli.Session, _ []string) error {
 		return err
 	}
 
-	status.Outage = status.ShowsOutage() // A node of version 0.5.0 doesn't set the field.
 	if err := s.Print(status, func(w io.Writer) { printStatus(w, status) }); err != nil {
 		return err
 	}
