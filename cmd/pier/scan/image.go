@@ -243,7 +243,7 @@ func (r *runner) checkSameTool(earlier *client.ScanAttachment, tool string) erro
 func (r *runner) report(ctx context.Context, result Result, target client.ScanTarget, attachment string) {
 	images := target.Images
 	if len(images) == 0 {
-		images = []string{""} // The image has no tag, or the node is older than version 0.6.0.
+		images = []string{""} // The image has no tag.
 	}
 	if !r.Gate {
 		images = images[:1]
@@ -279,9 +279,6 @@ func (r *runner) withCounts(ctx context.Context, result Result, image, attachmen
 			return r.withCounts(ctx, result, image, latest.Report.Manifest)
 		}
 		err = report.ErrNoScan
-	}
-	if err == nil && r.Gate && findings.Gate == nil {
-		err = errors.New("the node is too old for --fail-on; upgrade it")
 	}
 	if err != nil {
 		result.Status = Failed

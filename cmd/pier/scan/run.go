@@ -184,11 +184,6 @@ func (r *runner) list(ctx context.Context, selector Selector, p *plan) error {
 	matches := 0
 	for more := true; more; {
 		page, err := call(ctx, r.api, client.ListScanTargets, request)
-		if statusOf(err) == http.StatusBadRequest && request.SkipUntagged {
-			// Version 0.3.0 rejects this parameter, and lists no untagged images anyway.
-			request.SkipUntagged = false
-			continue
-		}
 		if err != nil {
 			return fmt.Errorf("look up %s: %w", selector, err)
 		}

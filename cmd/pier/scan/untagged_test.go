@@ -1,9 +1,6 @@
 package scan
 
 import (
-	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"testing"
 	"time"
 
@@ -26,22 +23,5 @@ func TestExpiringUntaggedImageGoesAheadOfTheBacklog(t *testing.T) {
 
 	if len(f.pending) != 2 || f.pending[0].Digest != "old" {
 		t.Errorf("queue = %+v, want the expiring image and then the backlog", f.pending)
-	}
-}
-
-func TestFailOnWorksWithANodeThatCannotSkipUntaggedImages(t *testing.T) {
-	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "application/json")
-		if r.URL.Query().Has("skip_untagged") {
-			w.WriteHeader(http.StatusBadRequest)
-		}
-		fmt.Fprint(w, `{"notStored":1}`)
-	}))
-	defer node.Close()
-
-	o := Options{Gate: true, Selectors: []Selector{{Pattern: "**"}}}
-	skipped, err := Run(t.Context(), client.New(client.Options{Server: node.URL}), o)
-	if err != nil || skipped.NotStored != 1 {
-		t.Errorf("Run against a node that rejects skip_untagged = %+v, %v; want success with NotStored = 1", skipped, err)
 	}
 }
