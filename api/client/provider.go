@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"net/http"
 	"strconv"
 )
 
@@ -283,19 +282,12 @@ func (c ProviderCheck) Describe() string {
 	return "nobody can log in with these settings: " + c.Failure
 }
 
-// TrySettings calls CheckProvider if the provider is an LDAP directory. If the node is too old for that call, it warns
-// through warn, and returns no failure.
-func (c *Client) TrySettings(ctx context.Context, request ProviderRequest, warn func(string)) (ProviderCheck, error) {
+// TrySettings calls CheckProvider if the provider is an LDAP directory. For any other provider, it returns no failure.
+func (c *Client) TrySettings(ctx context.Context, request ProviderRequest) (ProviderCheck, error) {
 	if request.Provider.LDAP == nil {
 		return ProviderCheck{}, nil
 	}
-
-	check, err := CheckProvider.Do(ctx, c, request)
-	if statusOf(err) == http.StatusNotFound {
-		warn("this node is too old to try the settings first; use `pier access provider test` afterwards")
-		return ProviderCheck{}, nil
-	}
-	return check, err
+	return CheckProvider.Do(ctx, c, request)
 }
 
 // ProviderTest describes a test login through an identity provider.

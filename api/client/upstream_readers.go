@@ -1,10 +1,6 @@
 package client
 
-import (
-	"context"
-	"net/http"
-	"slices"
-)
+import "slices"
 
 // UpstreamReadersRequest describes changes that may let more people read the private images of upstreams.
 type UpstreamReadersRequest struct {
@@ -39,38 +35,4 @@ func (r UpstreamReaders) Readers() NewReaders {
 // credential helper. It changes nothing.
 var PreviewUpstreamReaders = Call[UpstreamReadersRequest, []UpstreamReaders]{
 	Path: "/upstream/readers", Stability: Internal, Audit: AuditLocally,
-}
-
-// ReadersUnknownError means that a node is too old to preview who can read through an upstream.
-type ReadersUnknownError struct {
-	// HasUser is set if an upstream that may be affected has a user. Otherwise, only a credential helper of the node could
-	// give it private images.
-	HasUser bool
-}
-
-func (*ReadersUnknownError) Error() string {
-	return "this node is too old to say who could read an upstream's private images; check that with `pier access ls`"
-}
-
-// UpstreamReaders calls PreviewUpstreamReaders. If the node is too old for that call, it returns a
-// *ReadersUnknownError, unless the changes affect no upstream.
-func (c *Client) UpstreamReaders(ctx context.Context, request UpstreamReadersRequest) ([]UpstreamReaders, error) {
-	readers, err := PreviewUpstreamReaders.Do(ctx, c, request)
-	if statusOf(err) != http.StatusNotFound {
-		return readers, err
-	}
-
-	stored, err := ListUpstreams.Do(ctx, c, None{})
-	if err != nil {
-		return nil, err
-	}
-
-	// Only the node knows which stored upstream a name refers to.
-	hasUser := slices.ContainsFunc(stored, func(u Upstream) bool { return u.Settings["user"] != "" }) ||
-		slices.ContainsFunc(request.Steps, func(s UpstreamStep) bool { return s.Settings["user"] != "" })
-
-	if !hasUser && len(request.Steps) == 0 {
-		return nil, nil
-	}
-	return nil, &ReadersUnknownError{HasUser: hasUser}
 }

@@ -3,12 +3,9 @@ package main
 import (
 	"fmt"
 	"net"
-	"net/http"
 	"os"
-	"path"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	ber "github.com/go-asn1-ber/asn1-ber"
@@ -82,34 +79,6 @@ func TestSettingsThatWouldBreakADirectoryNeedConfirmation(t *testing.T) {
 		code, stdout, stderr := runCommandLine(t, step.line+" --data-dir "+dataDir)
 		if code != step.code || !strings.Contains(stdout+stderr, step.want) {
 			t.Errorf("pier %s = %d %q, want %d with %q", step.line, code, stdout+stderr, step.code, step.want)
-		}
-	}
-}
-
-func TestUpstreamNeedsConfirmationIfTheNodeCannotNameItsReaders(t *testing.T) {
-	var added atomic.Int64
-	useStubNode(t, func(w http.ResponseWriter, r *http.Request) {
-		switch path.Base(r.URL.Path) {
-		case "upstreams":
-			fmt.Fprint(w, "[]")
-		case "add":
-			added.Add(1)
-			fmt.Fprint(w, "{}")
-		default:
-			http.NotFound(w, r)
-		}
-	})
-
-	password := filepath.Join(t.TempDir(), "password")
-	if err := os.WriteFile(password, []byte("secret"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-
-	withUser := "upstream add docker.io --user me --password-file " + password
-	for line, want := range map[string]int64{withUser: 0, withUser + " --yes": 1, "upstream add docker.io": 1} {
-		_, _, stderr := runCommandLine(t, line)
-		if got := added.Swap(0); got != want || !strings.Contains(stderr, "too old") {
-			t.Errorf("pier %s added %d upstreams and printed %q, want %d and a warning", line, got, stderr, want)
 		}
 	}
 }

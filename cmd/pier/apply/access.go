@@ -553,7 +553,7 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 
 // tryAndQueue has the node try a provider's new settings, and adds the request to the change.
 func (p *planner) tryAndQueue(ctx context.Context, c *Change, request client.ProviderRequest) error {
-	check, err := p.client.TrySettings(ctx, request, p.Warn)
+	check, err := p.client.TrySettings(ctx, request)
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package apply
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 
@@ -88,11 +87,7 @@ func (r *accessRules) noteUpstreamReaders(
 		return nil
 	}
 
-	gains, err := c.UpstreamReaders(ctx, request)
-	if unknown, ok := errors.AsType[*client.ReadersUnknownError](err); ok {
-		r.noteUnknownReaders(unknown, request.Grant, upstreamChanges)
-		return nil
-	}
+	gains, err := client.PreviewUpstreamReaders.Do(ctx, c, request)
 	if err != nil {
 		return err
 	}
@@ -106,25 +101,6 @@ func (r *accessRules) noteUpstreamReaders(
 		}
 	}
 	return nil
-}
-
-// noteUnknownReaders marks the changes that may make an upstream's private images public.
-func (r *accessRules) noteUnknownReaders(
-	unknown *client.ReadersUnknownError, added []client.Grant, upstreamChanges map[string]*Change,
-) {
-	suspects := slices.Collect(maps.Values(upstreamChanges))
-	for _, grant := range added {
-		if change := r.grantChanges[grant]; change != nil {
-			suspects = append(suspects, change)
-		}
-	}
-
-	for _, change := range suspects {
-		if change.Action != actionRemove {
-			change.Details = append(change.Details, unknown.Error())
-			change.Publishes = change.Publishes || unknown.HasUser
-		}
-	}
 }
 
 // without returns the grants in a that aren't in b, in a stable order.

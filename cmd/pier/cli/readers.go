@@ -22,9 +22,6 @@ func (s *Session) PreviewReaders(names client.ReadersRequest) (client.NewReaders
 
 	if refusal, ok := errors.AsType[*client.Error](err); ok {
 		switch refusal.Status {
-		case http.StatusNotFound:
-			s.Warn("this node is too old to say who gains access; check that with `pier access ls`")
-			return client.NewReaders{}, nil
 		case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden:
 			return client.NewReaders{}, nil
 		}

@@ -101,7 +101,7 @@ func confirmProvider(s *cli.Session, request client.ProviderRequest) (proceed bo
 		return false, err
 	}
 
-	check, err := s.Client().TrySettings(s.Context(), request, s.Warn)
+	check, err := s.Client().TrySettings(s.Context(), request)
 	if err != nil {
 		return false, err
 	}

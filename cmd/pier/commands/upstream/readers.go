@@ -1,8 +1,6 @@
 package upstream
 
 import (
-	"errors"
-
 	"pier/api/client"
 	"pier/cmd/pier/cli"
 )
@@ -11,28 +9,19 @@ import (
 // become public. A dry run may always proceed.
 func confirmReaders(s *cli.Session, request client.UpstreamRequest) (proceed bool, err error) {
 	preview := client.UpstreamReadersRequest{Steps: []client.UpstreamStep{request.Preview()}}
-	gains, err := s.Client().UpstreamReaders(s.Context(), preview)
-
-	unknown, isUnknown := errors.AsType[*client.ReadersUnknownError](err)
-
-	var effect cli.Effect
-	switch {
-	case isUnknown:
-		effect.Summary = err.Error()
-		if _, isInteractive := cli.Terminal(s.Cmd); isInteractive || unknown.HasUser {
-			effect.Question = "Continue?"
-		}
-	case err != nil:
+	gains, err := client.PreviewUpstreamReaders.Do(s.Context(), s.Client(), preview)
+	if err != nil {
 		cli.NameFlag(s.Cmd, err)
 		return false, err
-	case len(gains) == 0:
+	}
+	if len(gains) == 0 {
 		return true, nil
-	default:
-		readers := gains[0].Readers()
-		effect.Summary = readers.Describe(gains[0].Name)
-		if readers.IsPublic() {
-			effect.Question = cli.AskToPublish
-		}
+	}
+
+	readers := gains[0].Readers()
+	effect := cli.Effect{Summary: readers.Describe(gains[0].Name)}
+	if readers.IsPublic() {
+		effect.Question = cli.AskToPublish
 	}
 
 	if effect.Question != "" && !s.DryRun && !s.Confirmed() {
