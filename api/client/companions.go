@@ -47,8 +47,7 @@ var ListCompanions = Call[CompanionsRequest, []Companions]{
 	Path: "/images/companions", Stability: Internal, Right: MayPull, Repo: CompanionsRequest.repo, Read: true,
 }
 
-// Companions calls ListCompanions for any number of images. It returns errors.ErrUnsupported if the node is older
-// than version 0.6.0.
+// Companions calls ListCompanions for any number of images.
 func (c *Client) Companions(ctx context.Context, repo string, images []digest.Digest) ([]model.Companions, error) {
 	var all []model.Companions
 	for batch := range slices.Chunk(images, MaxPreviewedImages) {
@@ -58,9 +57,6 @@ func (c *Client) Companions(ctx context.Context, repo string, images []digest.Di
 		}
 
 		page, err := ListCompanions.Do(ctx, c, CompanionsRequest{Repository: repo, Digests: strings.Join(digests, " ")})
-		if statusOf(err) == http.StatusNotFound {
-			return nil, errors.ErrUnsupported
-		}
 		if err != nil {
 			return nil, err
 		}
@@ -108,7 +104,7 @@ var ListLeadingTags = Call[LeadingTagsRequest, LeadingTags]{
 	Path: "/images/leading-tags", Stability: Internal, Right: MayPull, Repo: LeadingTagsRequest.repo, Read: true,
 }
 
-// LeadingTags calls ListLeadingTags. It returns errors.ErrUnsupported if the node is too old for that call.
+// LeadingTags calls ListLeadingTags. It returns errors.ErrUnsupported if the node runs version 0.6.0.
 func (c *Client) LeadingTags(ctx context.Context, repo string, d digest.Digest) (model.LeadingTags, error) {
 	tags, err := ListLeadingTags.Do(ctx, c, LeadingTagsRequest{Repository: repo, Digest: d.String()})
 	if statusOf(err) == http.StatusNotFound {

@@ -2,7 +2,6 @@ package transfer
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -33,10 +32,6 @@ func (r *repository) selectCompanions(ctx context.Context) error {
 	}
 
 	all, err := finder.Companions(ctx, r.name, digests)
-	if errors.Is(err, errors.ErrUnsupported) {
-		r.note("", "the node is too old to say which platforms are signed only through an index, so they may arrive unsigned")
-		return nil
-	}
 	if err := classifyPull(err); isFatal(err) {
 		return err
 	}

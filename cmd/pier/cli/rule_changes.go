@@ -29,7 +29,7 @@ func PrintRenamed(w io.Writer, line string, change client.RuleChange) {
 	}
 }
 
-// ExplainUntagged calls client.ExplainUntagged. A node that is too old for the call doesn't apply the rule either.
+// ExplainUntagged calls client.ExplainUntagged. A node of version 0.6.0 has neither the call nor the rule.
 func (s *Session) ExplainUntagged(request client.AppliedPoliciesRequest) (client.UntaggedRule, error) {
 	rule, err := Call(s, client.ExplainUntagged, request)
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {

@@ -5,18 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
 )
 
-// These errors say why a node that lists a repository's tags doesn't list its untagged images.
-var (
-	errUntaggedWithheld    = errors.New("untagged images are not listed; you need the push permission to see them")
-	errUntaggedUnsupported = errors.New("untagged images are not listed, because this node is too old; upgrade it")
-)
+// errUntaggedWithheld says why a node that lists a repository's tags doesn't list its untagged images.
+var errUntaggedWithheld = errors.New("untagged images are not listed; you need the push permission to see them")
 
 // listUntagged prints only the untagged images. It fails if the node doesn't list them, because a script would take an
 // empty list for a complete one.
@@ -38,7 +34,7 @@ func listUntagged(s *cli.Session, repo string, limit int) error {
 func printWithUntagged(s *cli.Session, repo string, tags []client.Tag, limit int) error {
 	images, more, err := fetchUntagged(s, repo, limit)
 	switch {
-	case errors.Is(err, errUntaggedWithheld), errors.Is(err, errUntaggedUnsupported):
+	case errors.Is(err, errUntaggedWithheld):
 		defer s.Warn(err.Error())
 	case err != nil:
 		return err
@@ -59,8 +55,6 @@ func printWithUntagged(s *cli.Session, repo string, tags []client.Tag, limit int
 func fetchUntagged(s *cli.Session, repo string, limit int) (images []client.UntaggedImage, more bool, err error) {
 	for page, err := range cli.Pages(s, client.ListUntagged, client.UntaggedRequest{Repository: repo}, nextUntagged) {
 		switch {
-		case isUnknownCall(err):
-			return nil, false, errUntaggedUnsupported
 		case err != nil:
 			return nil, false, err
 		case page.Withheld:
@@ -79,12 +73,6 @@ func fetchUntagged(s *cli.Session, repo string, limit int) (images []client.Unta
 func nextUntagged(request *client.UntaggedRequest, page client.UntaggedPage) bool {
 	request.After = page.Next
 	return page.Next != ""
-}
-
-// isUnknownCall reports whether a node lacks the call, rather than the repository.
-func isUnknownCall(err error) bool {
-	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && refusal.Status == http.StatusNotFound && refusal.Code != "NAME_UNKNOWN"
 }
 
 func printUntagged(w io.Writer, repo string, images []client.UntaggedImage) {
