@@ -182,8 +182,8 @@ type AuditRequest struct {
 	Limit int `json:"limit,string,omitempty" api:"nonempty"`
 }
 
-// Normalized moves a pattern from Repository to Pattern. Nodes before version 0.6.0 refuse Pattern, whereas they would
-// take a pattern in Repository for a name, and find nothing.
+// Normalized moves a pattern from Repository to Pattern. The node calls it, so that a single flag can take both a name
+// and a pattern.
 func (r AuditRequest) Normalized() AuditRequest {
 	if r.Pattern == "" && strings.Contains(r.Repository, "*") {
 		r.Pattern = r.Repository

@@ -3,7 +3,6 @@ package audit
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -81,7 +80,7 @@ func (o *auditOptions) run(*cobra.Command, []string) error {
 		o.request.Limit = followLimit
 	}
 
-	return printAudit(&o.Session, o.request.Normalized(), o.follow)
+	return printAudit(&o.Session, o.request, o.follow)
 }
 
 // printAudit prints the matching lines of the audit log. With follow, it polls for new lines until it is interrupted.
@@ -91,9 +90,6 @@ func printAudit(s *cli.Session, request client.AuditRequest, follow bool) error 
 
 	for {
 		page, err := readShownLines(s, api, request)
-		if err != nil && strings.Contains(err.Error(), `unknown field "pattern"`) {
-			return errors.New("this node is too old to match patterns in the audit log; name one repository")
-		}
 		if err != nil {
 			return err
 		}
@@ -175,10 +171,6 @@ func auditWarnings(request client.AuditRequest, page client.AuditPage) []string 
 		slices.Sort(page.Unreachable)
 		nodes := strings.Join(slices.Compact(page.Unreachable), ", ")
 		warnings = append(warnings, "no answer from "+nodes+"; their pulls, refusals and other local lines are missing")
-
-		if request.Pattern != "" {
-			warnings = append(warnings, "nodes before version 0.6.0 don't answer for a pattern; name one repository")
-		}
 	}
 
 	// Without this warning, an empty answer would read as "nobody has pulled it". Followers get many empty pages.
