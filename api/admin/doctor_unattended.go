@@ -91,7 +91,7 @@ func (d Doctor) Recent(ctx context.Context, status client.Status) []client.Findi
 	failing := make([][]client.Finding, len(status.Nodes))
 	peerrpc.Each(status.Nodes, func(i int, node client.NodeStatus) {
 		if id := model.NodeID(node.ID); id != d.node.ID && node.State == "alive" {
-			_ = d.node.RPC().Call(ctx, id, "/doctor/work", nil, &failing[i]) // Version 0.5.0 doesn't track its work.
+			_ = d.node.RPC().Call(ctx, id, "/doctor/work", nil, &failing[i]) // A node that fails is left out.
 		}
 	})
 

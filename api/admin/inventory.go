@@ -108,7 +108,7 @@ func (v inventory) addNodes(ctx context.Context, b *inventoryBuilder) error {
 		})
 
 		if errs[i] != nil {
-			b.missing("the node %s didn't report its settings; it may be down or run an older version", node.Name)
+			b.missing("the node %s didn't report its settings; it may be down", node.Name)
 			continue
 		}
 		b.add("node-settings", node.Name, 0, settings[i])

@@ -23,7 +23,7 @@ func inventoryExamples() []example {
 			Name:   "alice",
 			Remedy: "the password can be guessed from its hash; change it with `pier user password`",
 		}},
-		Missing:   []string{"the node office didn't report its settings; it may be down or run an older version"},
+		Missing:   []string{"the node office didn't report its settings; it may be down"},
 		NotListed: []string{"Entries that were removed: compare with an earlier inventory or with your `pier apply` file."},
 	}
 
