@@ -68,7 +68,8 @@ func (b *Bucket) hasKnownObject(ctx context.Context, folder *s3.Folder) (bool, e
 	return false, nil
 }
 
-// restoreMarker writes the marker again if it has expired, because nodes of version 0.4.0 accept no other proof.
+// restoreMarker writes the marker again if it has expired, and warns of the loss. The other proofs of ownership need
+// a listing, and they may expire too.
 func (s *session) restoreMarker(ctx context.Context) error {
 	if s.record.Mode != model.BucketActive || !s.isHealthy() {
 		return nil

@@ -29,7 +29,7 @@ func (a *Accounts) SetOwnerLimits(
 		return images.OwnerLimits{}, invalid(err)
 	}
 
-	// After a rollback to version 0.2.0, the lifetime would be ignored.
+	// The lifetime needs this level, but fsm.LevelOf doesn't look into a document's body.
 	if limits.RobotLifetime > 0 && a.state.Level() < fsm.FirstFinalizedLevel {
 		return images.OwnerLimits{}, model.ErrNotFinalized
 	}

@@ -82,8 +82,7 @@ func (l *locale) translate(text string, values ...any) string {
 }
 
 // translateFinding translates the message or the remedy of a finding. english is the formatted message, and text is the
-// same message split into a format and values. text is nil for constant strings, error messages, and findings from
-// older nodes.
+// same message split into a format and values. text is nil for constant strings and error messages.
 func (l *locale) translateFinding(english string, text *client.Text) string {
 	if text == nil || len(text.Values) == 0 {
 		return l.translateError(english)

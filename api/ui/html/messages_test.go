@@ -132,7 +132,7 @@ func TestFindingsAreTranslatedFromTheirValues(t *testing.T) {
 	}
 
 	if got := l.translateFinding("a fails: b", nil); got != "b (a)" {
-		t.Errorf("the finding of an older node was translated to %q, want \"b (a)\"", got)
+		t.Errorf("a finding without values was translated to %q, want \"b (a)\"", got)
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 
 // keepalived checks a node twice a second, and starting `pier health` that often would cost far more CPU time than the
 // node itself. A ready node therefore leaves a mark in a file, and keepalived's shell script takes the mark out. The
-// script runs `pier health` only if it finds no mark, so a node that hangs or runs version 0.5.0 is still judged
-// correctly. cmd/pier/provision has the script.
+// script runs `pier health` only if it finds no mark, so a node that hangs or has no runtime directory is still
+// judged correctly. cmd/pier/provision has the script.
 
 // markInterval is half of the time between two checks.
 const markInterval = 500 * time.Millisecond

@@ -42,7 +42,7 @@ func newAdd(s *cli.Session) *cobra.Command {
 }
 
 func addRobot(s *cli.Session, request client.RobotRequest, grants []string) error {
-	// Nodes of version 0.5.0 refuse these words for a new robot.
+	// If the lifetime of a namespace's robots is limited, a node refuses these words. Without them, it applies the limit.
 	if units.IsUnlimited(request.TTL) {
 		request.TTL = ""
 	}
