@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"pier/api/admin"
@@ -52,7 +51,10 @@ type problemLog struct {
 	open   map[problemID]openProblem
 }
 
-type problemID struct{ node, check string }
+type problemID struct {
+	node  string
+	check client.CheckName
+}
 
 type openProblem struct {
 	since    time.Time
@@ -80,7 +82,7 @@ func (l *problemLog) update(ctx context.Context, findings []client.Finding) {
 		}
 
 		lasted := time.Since(problem.since).Round(time.Second)
-		l.logger.Info("a problem has ended", "member", id.node, "check", id.check, "lasted", lasted)
+		l.logger.Info("a problem has ended", "member", id.node, "check", string(id.check), "lasted", lasted)
 		delete(l.open, id)
 	}
 }
@@ -103,7 +105,7 @@ func (l *problemLog) begin(ctx context.Context, id problemID, finding client.Fin
 		level = slog.LevelError
 	}
 	l.logger.Log(ctx, level, "a problem has begun",
-		"member", id.node, "check", id.check, "problem", finding.Message, "remedy", finding.Remedy)
+		"member", id.node, "check", string(id.check), "problem", finding.Message, "remedy", finding.Remedy)
 }
 
 // isSilent reports whether a node has findings, but has passed no check. Such a node hasn't responded, so its earlier
@@ -127,9 +129,8 @@ func (a *API) collectFindings(out metricWriter) {
 	counts := make(map[labels]float64)
 	critical := make(map[labels]float64)
 	for _, finding := range a.admin.Doctor.Latest() {
-		// Export only the check's first word. The rest may be a private name, and the metrics may be public.
-		check, _, _ := strings.Cut(finding.Check, " ")
-		key := labels{node: finding.Node, check: check, level: finding.Level}
+		// Export only the check's kind. Its subject may be a private name, and the metrics may be public.
+		key := labels{node: finding.Node, check: string(finding.Check.Kind()), level: finding.Level}
 
 		counts[key]++
 		if finding.Critical {

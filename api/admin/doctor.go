@@ -260,7 +260,7 @@ func (d Doctor) checkPeer(ctx context.Context, requestID string, node model.Node
 	if err := d.node.RPC().Call(ctx, node.ID, path, nil, &peer); err != nil {
 		d.logFailure("can't get a node's findings", "peer", node.ID, "request", requestID, "err", err)
 
-		unreachable := client.Problem("reach",
+		unreachable := client.Problem(client.ReachCheck,
 			client.Textf("this node does not answer requests from %s: %s", d.node.Name, describeError(err)),
 			client.Textf("check that the node is running, that its cluster port is open, "+
 				"that its cluster-advertise address %s is correct, and that the network delivers large packets (MTU); "+
@@ -292,7 +292,7 @@ func (d Doctor) compareSettings(peer map[string]string) []client.Finding {
 			continue
 		}
 
-		findings = append(findings, client.Warning("settings",
+		findings = append(findings, client.Warning(client.SettingsCheck,
 			client.Textf("the setting %s is %s on this node, but on %s it is %s",
 				name, value, d.node.Name, local[name]),
 			"give all nodes the same value, and restart them one at a time"))

@@ -17,11 +17,11 @@ func (d Doctor) checkBackup() []client.Finding {
 	}
 
 	if time.Since(lastBackup) > maxBackupAge {
-		return []client.Finding{client.Warning("backup",
+		return []client.Finding{client.Warning(client.BackupCheck,
 			client.Textf("the last complete backup was made at %s", lastBackup.Format(time.RFC3339)),
 			"run `pier backup create`, and find out why the scheduled backup is failing")}
 	}
-	return []client.Finding{client.Fine("backup", "there is a recent backup")}
+	return []client.Finding{client.Fine(client.BackupCheck, "there is a recent backup")}
 }
 
 // checkFirstBackup warns if a cluster without a backup has something to lose. A registry without accounts counts as a
@@ -43,6 +43,6 @@ func (d Doctor) checkFirstBackup() []client.Finding {
 		return nil
 	}
 
-	return []client.Finding{client.Warning("backup", "this cluster has never been backed up",
+	return []client.Finding{client.Warning(client.BackupCheck, "this cluster has never been backed up",
 		"schedule a nightly backup, as `pier backup create --help` explains")}
 }

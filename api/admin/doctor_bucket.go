@@ -8,7 +8,6 @@ import (
 )
 
 const (
-	bucketCheck   = "bucket"
 	bucketRunbook = "follow docs/runbooks/bucket.md"
 	ruleRemedy    = "remove the rule, or limit it to another prefix"
 )
@@ -21,7 +20,7 @@ func (b Buckets) checkNode(ctx context.Context, fresh bool) []client.Finding {
 
 	if fault := b.ownReport(ctx, fresh).Fault; fault != "" {
 		message := client.Textf("this node can't use the bucket: %s", fault)
-		return []client.Finding{client.Problem(bucketCheck, message, bucketRunbook)}
+		return []client.Finding{client.Problem(client.BucketCheck, message, bucketRunbook)}
 	}
 
 	if findings := checkAnnouncedExpiry(b.bucket.Expiry()); len(findings) > 0 {
@@ -29,7 +28,7 @@ func (b Buckets) checkNode(ctx context.Context, fresh bool) []client.Finding {
 	}
 
 	return []client.Finding{
-		client.Fine(bucketCheck, "this node has no fault with the bucket; "+
+		client.Fine(client.BucketCheck, "this node has no fault with the bucket; "+
 			"only `pier storage scrub --now` looks at the objects"),
 	}
 }
@@ -39,7 +38,8 @@ func checkAnnouncedExpiry(expiry string) []client.Finding {
 	if expiry == "" {
 		return nil
 	}
-	return []client.Finding{client.Warning(bucketCheck, client.Textf("images can get lost: %s", expiry), ruleRemedy)}
+	message := client.Textf("images can get lost: %s", expiry)
+	return []client.Finding{client.Warning(client.BucketCheck, message, ruleRemedy)}
 }
 
 // check examines the bucket's records.
@@ -56,11 +56,11 @@ func (b Buckets) check() []client.Finding {
 		}
 	}
 
-	add(described.Mode == string(model.BucketPaused), client.Problem(bucketCheck,
+	add(described.Mode == string(model.BucketPaused), client.Problem(client.BucketCheck,
 		client.Textf("the bucket is paused, so new layers stay on the disks: %s", described.Reason), bucketRunbook))
-	add(described.Suspect.Count > 0, client.Problem(bucketCheck,
+	add(described.Suspect.Count > 0, client.Problem(client.BucketCheck,
 		client.Textf("objects in the bucket are missing or damaged: %v", described.Suspect.Count), bucketRunbook))
-	add(described.SnapshotLacks > 0, client.Problem(bucketCheck,
+	add(described.SnapshotLacks > 0, client.Problem(client.BucketCheck,
 		client.Textf("layers or manifests are missing from the newest snapshot: %v", described.SnapshotLacks), bucketRunbook))
 
 	return findings
@@ -76,12 +76,12 @@ func (b Buckets) checkHazards(ctx context.Context) []client.Finding {
 
 	var findings []client.Finding
 	if isVersioned {
-		findings = append(findings, client.Warning(bucketCheck,
+		findings = append(findings, client.Warning(client.BucketCheck,
 			"the bucket has versioning, so deleted and purged layers stay in it",
 			"add a lifecycle rule that expires old versions"))
 	}
 	if hasRules {
-		findings = append(findings, client.Warning(bucketCheck,
+		findings = append(findings, client.Warning(client.BucketCheck,
 			"a lifecycle rule of the bucket can expire or archive Pier's objects", ruleRemedy))
 	}
 
@@ -93,7 +93,7 @@ func (b Buckets) checkUpstreams() []client.Finding {
 	var findings []client.Finding
 	for _, upstream := range b.mirror.Upstreams() {
 		if upstream.Limit == 0 && !upstream.Offline {
-			findings = append(findings, client.Warning(bucketCheck,
+			findings = append(findings, client.Warning(client.BucketCheck,
 				client.Textf("the cache of the upstream %s can grow without limit in the bucket", upstream.Name),
 				client.Textf("run `pier upstream set %s --limit SIZE`", upstream.Name)))
 		}

@@ -22,10 +22,10 @@ import (
 func compareClocks(localName string, peerTime, sent, received time.Time) client.Finding {
 	skew := max(sent.Sub(peerTime), peerTime.Sub(received), 0)
 	if skew <= clockWarning {
-		return client.Fine("clock", "this node's clock agrees with that of "+localName)
+		return client.Fine(client.ClockCheck, "this node's clock agrees with that of "+localName)
 	}
 
-	finding := client.Warning("clock",
+	finding := client.Warning(client.ClockCheck,
 		client.Textf("this node's clock differs from that of %s by %s: tokens and certificates may be rejected",
 			localName, skew.Round(time.Second)),
 		"synchronize both clocks (chrony, systemd-timesyncd)")
@@ -40,24 +40,24 @@ func checkQuorum(ctx context.Context, s *httpguard.Session) client.Finding {
 	err := s.Wait(ctx, propose.Latest)
 	switch {
 	case errors.Is(err, images.ErrBehind):
-		return client.Warning("quorum", "the cluster has a quorum, but this node lags behind",
+		return client.Warning(client.QuorumCheck, "the cluster has a quorum, but this node lags behind",
 			"check the findings about disks; a node that has just come back only needs time to catch up")
 	case err != nil:
-		return client.Critical("quorum",
+		return client.Critical(client.QuorumCheck,
 			client.Textf("no majority of the nodes is reachable: pushes are blocked, and tags may be stale (%s)",
 				apierr.OneLine(err.Error())),
 			model.MajorityRemedy)
 	}
-	return client.Fine("quorum", "a majority of the nodes is reachable")
+	return client.Fine(client.QuorumCheck, "a majority of the nodes is reachable")
 }
 
 // checkQuorumInStatus is like checkQuorum, for the background checks, which have no session.
 func checkQuorumInStatus(status client.Status) client.Finding {
 	if !status.Quorum {
-		return client.Critical("quorum",
+		return client.Critical(client.QuorumCheck,
 			"no majority of the nodes is reachable: pushes are blocked, and tags may be stale", model.MajorityRemedy)
 	}
-	return client.Fine("quorum", "a majority of the nodes is reachable")
+	return client.Fine(client.QuorumCheck, "a majority of the nodes is reachable")
 }
 
 // checkPushes reports that the problems of single nodes add up to a cluster that accepts no pushes. Other checks report
@@ -84,12 +84,12 @@ func checkPushes(status client.Status) []client.Finding {
 		return nil
 	}
 
-	return []client.Finding{client.Critical("pushes",
+	return []client.Finding{client.Critical(client.PushesCheck,
 		"pushes fail, because too few nodes can store them", "fix the problems of the individual nodes")}
 }
 
 func stalledLogFinding(leader client.NodeStatus) client.Finding {
-	return client.Critical("pushes",
+	return client.Critical(client.PushesCheck,
 		client.Textf("pushes fail, because the leader %s can't commit changes", leader.Name),
 		"check the voters' disks, and that the network between them carries packets as large as their MTU")
 }
@@ -104,11 +104,11 @@ func checkVersions(nodes []model.Node) client.Finding {
 	versions = slices.Compact(versions)
 
 	if len(versions) > 1 {
-		return client.Warning("versions",
+		return client.Warning(client.VersionsCheck,
 			client.Textf("the nodes run different versions: %s", apierr.OneLine(strings.Join(versions, ", "))),
 			"finish the upgrade; `pier cluster status` shows each node's version")
 	}
-	return client.Fine("versions", "all nodes run the same version")
+	return client.Fine(client.VersionsCheck, "all nodes run the same version")
 }
 
 // checkUpgrade reminds the administrators of an upgrade that hasn't been finalized.
@@ -118,7 +118,8 @@ func checkUpgrade(status client.Status) []client.Finding {
 	}
 
 	return []client.Finding{
-		client.Warning("upgrade", "the upgrade is not finalized, and can still be rolled back", status.Upgrade.NextStep()),
+		client.Warning(client.UpgradeCheck,
+			"the upgrade is not finalized, and can still be rolled back", status.Upgrade.NextStep()),
 	}
 }
 
@@ -135,9 +136,9 @@ func (d Doctor) checkRotation(ctx context.Context, requestID string) []client.Fi
 
 func rotationFinding(s client.SecretStatus) client.Finding {
 	if len(s.Waiting) == 0 {
-		return client.Fine("secret-rotation", "no node is holding up a rotation of the cluster secret")
+		return client.Fine(client.SecretRotationCheck, "no node is holding up a rotation of the cluster secret")
 	}
-	return client.Warning("secret-rotation",
+	return client.Warning(client.SecretRotationCheck,
 		client.Textf("the rotation of the cluster secret (step %s) is waiting for %s",
 			s.Step, apierr.OneLine(strings.Join(s.Waiting, ", "))),
 		"start those nodes or remove them; `pier cluster secret status` shows what is blocking each node")
@@ -153,16 +154,17 @@ func checkSickNodes(status client.Status) []client.Finding {
 		}
 
 		if len(member.Unreachable) > 0 {
-			add(client.Problem("reach",
+			add(client.Problem(client.ReachCheck,
 				client.Textf("this node can't reach the cluster port of %s", strings.Join(member.Unreachable, ", ")),
 				"check the firewalls and the routes between these nodes"))
 		}
 		if isSilent := member.Version == ""; isSilent && member.DiskFault != "" {
-			add(client.Problem("writes",
+			add(client.Problem(client.WritesCheck,
 				client.Textf("the node can't accept pushes: %s", member.DiskFault), disk.Remedy(disk.ErrHangs)))
 		}
 		if member.DiskSlow && member.DiskFault == "" {
-			add(client.Warning("writes", "the disk is slow", "check the disk, and look for other programs that use it"))
+			add(client.Warning(client.WritesCheck,
+				"the disk is slow", "check the disk, and look for other programs that use it"))
 		}
 	}
 
@@ -173,11 +175,11 @@ func checkSickNodes(status client.Status) []client.Finding {
 func checkVirtualIPs(status client.Status) []client.Finding {
 	var findings []client.Finding
 	for address, holders := range status.MisplacedVirtualIPs {
-		finding := client.Critical("virtual-ip",
+		finding := client.Critical(client.VirtualIPCheck,
 			client.Textf("no responding node holds the virtual IP address %s", address),
 			"check that keepalived runs on each node, and that nothing else in the network uses its VRRP router ID")
 		if len(holders) > 0 {
-			finding = client.Problem("virtual-ip",
+			finding = client.Problem(client.VirtualIPCheck,
 				client.Textf("several nodes hold the virtual IP address %s: %s", address, strings.Join(holders, ", ")),
 				"restart keepalived on these nodes with the same configuration, and let their firewalls accept VRRP")
 		}
@@ -197,7 +199,7 @@ func checkSilentMembers(status client.Status, nodes []model.Node) []client.Findi
 			continue
 		}
 
-		finding := client.Warning("reach",
+		finding := client.Warning(client.ReachCheck,
 			client.Textf("this node joined but has not started since; the other nodes expect it at %s", member.Cluster),
 			client.Textf("check that the node is reachable at its cluster-advertise address, "+
 				"or remove it with `pier cluster remove %s`",

@@ -18,7 +18,7 @@ func (d Doctor) checkCosts(snapshot *httpguard.Snapshot) []client.Finding {
 	var findings []client.Finding
 	warn := func(format, name string, err error) {
 		if err != nil {
-			findings = append(findings, client.Warning("namespaces", client.Textf(format, name, err),
+			findings = append(findings, client.Warning(client.NamespacesCheck, client.Textf(format, name, err),
 				client.Textf("it still applies; ask the team to replace it, or remove it")))
 		}
 	}

@@ -35,9 +35,9 @@ func (d Doctor) checkExpiry() []client.Finding {
 		at := expires.UTC().Format(time.RFC3339)
 		switch expiryState(expires, now) {
 		case client.StateExpired:
-			findings = append(findings, client.Warning("expiry", client.Textf("%s expired at %s", what, at), remedy))
+			findings = append(findings, client.Warning(client.ExpiryCheck, client.Textf("%s expired at %s", what, at), remedy))
 		case client.StateExpiring:
-			findings = append(findings, client.Warning("expiry", client.Textf("%s expires at %s", what, at), remedy))
+			findings = append(findings, client.Warning(client.ExpiryCheck, client.Textf("%s expires at %s", what, at), remedy))
 		}
 	}
 

@@ -22,7 +22,7 @@ func (ss signers) check(control *httpguard.Control) []client.Finding {
 			continue
 		}
 
-		check := "signers " + policy.Key()
+		check := client.SignersCheck.With(policy.Key())
 		unknown, _ := ss.images.Signers.Unknown(policy.Signers)
 
 		switch {
@@ -49,7 +49,7 @@ func (u inUse) check() []client.Finding {
 
 	var findings []client.Finding
 	for _, list := range lists {
-		check := "in-use " + list.Name
+		check := client.InUseCheck.With(list.Name)
 		if !list.IsOld(u.access.Now()) {
 			findings = append(findings, client.Fine(check, "the list was updated within the last day"))
 			continue
@@ -78,15 +78,15 @@ func (d Doctor) checkScans(ctx context.Context) []client.Finding {
 
 	switch {
 	case isOverdue && tally.Counting > 0:
-		return []client.Finding{client.Fine("scans", "this node is still counting the scan reports")}
+		return []client.Finding{client.Fine(client.ScansCheck, "this node is still counting the scan reports")}
 	case isOverdue && !tally.LastScan.IsZero():
-		return []client.Finding{client.Warning("scans",
+		return []client.Finding{client.Warning(client.ScansCheck,
 			client.Textf("the last successful scan was made at %s", tally.LastScan.UTC().Format(time.RFC3339)),
 			"check that `pier scan run` is still running, and read its log")}
 	case tally.Failed > 0:
-		return []client.Finding{client.Warning("scans",
+		return []client.Finding{client.Warning(client.ScansCheck,
 			client.Textf("images whose last scan failed: %s", strconv.Itoa(tally.Failed)),
 			"read the errors on the Security page, or in the log of `pier scan run`")}
 	}
-	return []client.Finding{client.Fine("scans", "there is a recent scan")}
+	return []client.Finding{client.Fine(client.ScansCheck, "there is a recent scan")}
 }

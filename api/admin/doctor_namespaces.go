@@ -29,7 +29,7 @@ func suspendedGrants(snapshot *httpguard.Snapshot, isVisible func(string) bool) 
 	var findings []client.Finding
 	for _, grant := range snapshot.Stored.Grants {
 		if snapshot.IsSuspended(grant) && isVisible(grant.Pattern) {
-			findings = append(findings, client.Warning("namespaces",
+			findings = append(findings, client.Warning(client.NamespacesCheck,
 				client.Textf("the grant to anonymous on %s has no effect, because owners may not make images public",
 					grant.Pattern),
 				client.Textf("revoke the grant, or have an administrator grant it again")))
@@ -44,7 +44,7 @@ func suspendedRules(snapshot *httpguard.Snapshot, isVisible func(string) bool) [
 	for _, rule := range snapshot.Rules {
 		repositories := pattern.Namespace(rule.Namespace).Pattern()
 		if rule.Suspended != nil && isVisible(string(repositories)) {
-			findings = append(findings, client.Warning("namespaces",
+			findings = append(findings, client.Warning(client.NamespacesCheck,
 				client.Textf("the trust rule %s accepts no jobs: %v", rule.Name, rule.Suspended),
 				client.Textf("if the rule is no longer needed, remove it with `pier robot trust rm`")))
 		}
@@ -77,7 +77,7 @@ func (d Doctor) checkOwners(stored fsm.Access) []client.Finding {
 
 	var findings []client.Finding
 	for _, namespace := range slices.Sorted(maps.Keys(unowned)) {
-		findings = append(findings, client.Warning("namespaces",
+		findings = append(findings, client.Warning(client.NamespacesCheck,
 			client.Textf("the namespace %s has robots, webhooks, signers or policies, but no owner", namespace),
 			client.Textf("name an owner with `pier access grant SUBJECT owner '%s'`, or remove them",
 				namespace.Pattern())))

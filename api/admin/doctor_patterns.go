@@ -29,7 +29,7 @@ func (r rulePatterns) check() []client.Finding {
 			return
 		}
 
-		check := "pattern " + pattern + " " + id
+		check := client.PatternCheck.With(pattern + " " + id)
 		findings = append(findings, client.Warning(check,
 			client.Textf("%s has the pattern %s, which matches no image from Docker Hub", rule, pattern),
 			client.Textf("use the pattern %s instead", resolved)))
@@ -66,7 +66,7 @@ func (r rulePatterns) checkTags() []client.Finding {
 				continue
 			}
 
-			check := "pattern " + text + " " + id
+			check := client.PatternCheck.With(text + " " + id)
 			findings = append(findings, client.Warning(check,
 				client.Textf("%s has the tag pattern %s, which can't match any tag", rule, text),
 				"replace the pattern with a glob such as v* or v[0-9]*"))

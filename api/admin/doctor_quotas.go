@@ -23,7 +23,7 @@ func (d Doctor) checkRefusedPushes() []client.Finding {
 
 	var findings []client.Finding
 	for _, policy := range refusing {
-		findings = append(findings, client.Warning("quota "+policy.Key(),
+		findings = append(findings, client.Warning(client.QuotaCheck.With(policy.Key()),
 			client.Textf("the quota of %s has refused a push that doesn't fit in its %s",
 				policy.Pattern, units.FormatSize(policy.Quota)),
 			"raise the quota, or delete images and run `pier storage gc --now`; "+
@@ -54,7 +54,7 @@ func (d Doctor) checkQuotas() []client.Finding {
 			continue
 		}
 
-		findings = append(findings, client.Warning("quota "+policy.Key(),
+		findings = append(findings, client.Warning(client.QuotaCheck.With(policy.Key()),
 			client.Textf("the quota of %s is filling up, and untagged images hold %s of it: %s of %s are used",
 				policy.Pattern, units.FormatSize(untagged.bytes), units.FormatSize(policy.Used), units.FormatSize(policy.Quota)),
 			client.Textf("remove them with `pier storage gc --now --untagged %s` (`pier storage du` shows the other "+

@@ -18,9 +18,18 @@ const latestTimeout = time.Second
 
 // coveredByStatus lists the checks whose problems the cluster's status reports by itself. An older finding of such a
 // check could only repeat the status, or contradict it.
-var coveredByStatus = []string{
-	"quorum", "pushes", "reach", "redundancy", "replicas", "replication", "disk", "data-disk", "writes", "state",
-	"virtual-ip",
+var coveredByStatus = []client.CheckName{
+	client.QuorumCheck,
+	client.PushesCheck,
+	client.ReachCheck,
+	client.RedundancyCheck,
+	client.ReplicasCheck,
+	client.ReplicationCheck,
+	client.DiskCheck,
+	client.DataDiskCheck,
+	client.WritesCheck,
+	client.StateCheck,
+	client.VirtualIPCheck,
 }
 
 // Coverage selects the checks that run in the background.

@@ -60,7 +60,7 @@ func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, activi
 		failure = activity.Contact.Failure
 	}
 
-	check := string(outcome.Upstream.With(u.Name))
+	check := client.CheckName(outcome.Upstream.With(u.Name))
 	if failure == "" && len(activity.Failing) > 0 {
 		first := activity.Failing[0]
 		return client.Warning(check,
@@ -84,7 +84,7 @@ func (us upstreams) checkHelper(ctx context.Context, u mirror.Upstream) []client
 		return nil
 	}
 
-	check := "credentials " + u.Name
+	check := client.CredentialsCheck.With(u.Name)
 	if u.User != "" {
 		return []client.Finding{client.Warning(check,
 			client.Textf("the credential helper is not used, because the upstream %s has a user", u.Name),
@@ -114,7 +114,7 @@ func (us upstreams) checkSyncRuns(ctx context.Context) []client.Finding {
 }
 
 func checkSyncRun(upstream string, run client.Pass) []client.Finding {
-	check := "copy " + upstream
+	check := client.CopyCheck.With(upstream)
 
 	var findings []client.Finding
 	if !run.Complete() {
@@ -153,7 +153,7 @@ func (us upstreams) checkExcluded() []client.Finding {
 			continue
 		}
 
-		findings = append(findings, client.Warning("allow "+upstream.Name,
+		findings = append(findings, client.Warning(client.AllowCheck.With(upstream.Name),
 			client.Textf("the allow list of %s excludes stored repositories, such as %s", upstream.Name, string(excluded[0])),
 			client.Textf("they can't be pulled; allow them again, or delete them with `pier repo rm`")))
 	}
@@ -165,7 +165,7 @@ func (us upstreams) checkAllowPatterns() []client.Finding {
 	var findings []client.Finding
 	for _, upstream := range us.mirror.Upstreams() {
 		if ambiguous := upstream.AmbiguousPatterns(); len(ambiguous) > 0 {
-			findings = append(findings, client.Warning("allow-pattern "+upstream.Name,
+			findings = append(findings, client.Warning(client.AllowPatternCheck.With(upstream.Name),
 				client.Textf("the allow list of %s may allow too much, because %s begins with the upstream's prefix",
 					upstream.Name, ambiguous[0]),
 				client.Textf("leave the prefix out, or write it twice if the names at the upstream begin with it too")))
@@ -178,7 +178,7 @@ func (us upstreams) checkAllowPatterns() []client.Finding {
 func (us upstreams) checkQuotas() []client.Finding {
 	var findings []client.Finding
 	for _, pattern := range us.mirror.FullQuotas(recentFailure) {
-		findings = append(findings, client.Warning("quota "+pattern,
+		findings = append(findings, client.Warning(client.QuotaCheck.With(pattern),
 			client.Textf("mirrored images don't fit in the quota of %s, and too few layers can be evicted", pattern),
 			client.Textf("new images can't be cached; raise the quota, or delete images and run `pier storage gc --now`; "+
 				"add --untagged to remove replaced images too")))

@@ -34,7 +34,7 @@ func suspendedWebhooks(all []webhook.Status) []client.Finding {
 }
 
 func webhookFinding(w webhook.Status) client.Finding {
-	check := "webhook " + w.Name
+	check := client.WebhookCheck.With(w.Name)
 	isFailing := !w.Paused && w.Failure != ""
 
 	failure := client.Textf("the webhook %s has been failing since %s: %s",

@@ -33,17 +33,17 @@ const (
 
 // explanations lists, for some errors, the checks that describe their causes better. Work that fails with any other
 // error is always reported, so that one known problem can't hide an unknown one.
-var explanations = map[error][]string{
-	model.ErrUnavailable:     {"quorum", "pushes", "state", "membership"},
-	images.ErrNoMajority:     {"quorum", "state", "writes"},
-	fsm.ErrHalted:            {"state"},
-	disk.ErrNoSpace:          {"disk", "data-disk"},
-	disk.ErrFaulty:           {"writes"},
-	disk.ErrHangs:            {"writes"},
-	blobsync.ErrNodesFull:    {"pushes"},
-	blobsync.ErrNoSecondCopy: {"quorum", "pushes"},
-	blobsync.ErrNoHolder:     {"blobs", "redundancy"},
-	model.ErrBucket:          {bucketCheck, "blobs"},
+var explanations = map[error][]client.CheckName{
+	model.ErrUnavailable:     {client.QuorumCheck, client.PushesCheck, client.StateCheck, client.MembershipCheck},
+	images.ErrNoMajority:     {client.QuorumCheck, client.StateCheck, client.WritesCheck},
+	fsm.ErrHalted:            {client.StateCheck},
+	disk.ErrNoSpace:          {client.DiskCheck, client.DataDiskCheck},
+	disk.ErrFaulty:           {client.WritesCheck},
+	disk.ErrHangs:            {client.WritesCheck},
+	blobsync.ErrNodesFull:    {client.PushesCheck},
+	blobsync.ErrNoSecondCopy: {client.QuorumCheck, client.PushesCheck},
+	blobsync.ErrNoHolder:     {client.BlobsCheck, client.RedundancyCheck},
+	model.ErrBucket:          {client.BucketCheck, client.BlobsCheck},
 }
 
 // addFailingWork returns this node's findings, with one for each kind of failing work that no check explains.
@@ -114,11 +114,11 @@ func explains(finding client.Finding, failure outcome.Failure) bool {
 	}
 
 	if _, service := failure.Work.Split(); service != "" {
-		return finding.Check == string(failure.Work)
+		return finding.Check == client.CheckName(failure.Work)
 	}
 
 	if failure.Work == outcome.Handshakes {
-		return finding.Check == "certificate" || finding.Check == "hostnames"
+		return finding.Check == client.CertificateCheck || finding.Check == client.HostnamesCheck
 	}
 
 	for err, checks := range explanations {
@@ -154,7 +154,7 @@ func (d Doctor) failingWorkForPeer(*http.Request) ([]client.Finding, error) {
 func (d Doctor) describeFailure(failure outcome.Failure) client.Finding {
 	since := failure.Since.UTC().Truncate(time.Second)
 
-	finding := client.Problem(string(failure.Work),
+	finding := client.Problem(client.CheckName(failure.Work),
 		client.Textf("%s has been failing since %s: %s",
 			describeWork(failure.Work), since.Format(time.RFC3339), describeError(failure.Err)),
 		"fix the cause that the error names; docs/runbooks/server-errors.md has the next steps")

@@ -20,7 +20,7 @@ func checkPlacement(s client.Status) []client.Finding {
 
 	for _, zone := range s.Zones {
 		if zone.Limits {
-			findings = append(findings, client.Warning("zone-capacity",
+			findings = append(findings, client.Warning(client.ZoneCapacityCheck,
 				client.Textf("the capacity of zone %s limits the cluster: "+
 					"once that zone is full, new layers are replicated to fewer zones", zone.Name),
 				"add nodes or disks to that zone, until the zones have about the same capacity"))
@@ -33,7 +33,7 @@ func checkPlacement(s client.Status) []client.Finding {
 	})
 	for _, node := range s.Nodes {
 		if usesZones && node.Zone == "" {
-			finding := client.Warning("zone",
+			finding := client.Warning(client.ZoneCheck,
 				"this node has no zone, so Pier assumes that it fails independently of all other nodes",
 				"restart the node with --zone")
 			finding.Node = cmp.Or(node.Name, node.ID)
@@ -45,7 +45,7 @@ func checkPlacement(s client.Status) []client.Finding {
 
 // checkConfirmedReplicas reports whether all layers have as many confirmed replicas as the settings require.
 func checkConfirmedReplicas(s client.Status) []client.Finding {
-	const check = "redundancy"
+	const check = client.RedundancyCheck
 	const remedy = "stop no more nodes; `pier cluster status` shows which nodes are down, full or still copying"
 
 	switch {
@@ -70,16 +70,16 @@ func checkReplicas(s client.Status) []client.Finding {
 
 	switch {
 	case s.RefusesPushes:
-		return []client.Finding{client.Critical("replicas",
+		return []client.Finding{client.Critical(client.ReplicasCheck,
 			client.Textf("pushes are refused, since there are too few storage nodes; "+
 				"nodes needed: %d more", s.MissingNodes),
 			remedy)}
 	case s.MissingNodes > 0 && len(s.Nodes) > 0:
-		return []client.Finding{client.Warning("replicas",
+		return []client.Finding{client.Warning(client.ReplicasCheck,
 			client.Textf("layers have fewer replicas than configured; nodes needed: %d more", s.MissingNodes),
 			remedy)}
 	case s.HasOneCopy() && len(s.Zones) > 0:
-		return []client.Finding{client.Warning("replicas",
+		return []client.Finding{client.Warning(client.ReplicasCheck,
 			"a push waits for only one replica, so an acknowledged push may not survive the loss of a zone",
 			"raise the replicas and the write quorum to 2 or more with `pier cluster set`")}
 	}
@@ -93,7 +93,7 @@ func checkTwoVoters(s client.Status) []client.Finding {
 		return nil
 	}
 
-	return []client.Finding{client.Warning("two-voters",
+	return []client.Finding{client.Warning(client.TwoVotersCheck,
 		"only two nodes vote, so pushes stop if either of them fails",
 		"add a third voting node; `pier cluster invite` prints its invite")}
 }
@@ -122,11 +122,11 @@ func checkZoneFailures(s client.Status) []client.Finding {
 
 	names := strings.Join(critical, ", ")
 	if len(zones) == 2 {
-		return []client.Finding{client.Warning("zones",
+		return []client.Finding{client.Warning(client.ZonesCheck,
 			client.Textf("two zones are not enough: pushes stop if one of these fails: %s", names),
 			"add a storage node in a third zone, or run the nodes of the second zone with --voter=false")}
 	}
-	return []client.Finding{client.Warning("zones",
+	return []client.Finding{client.Warning(client.ZonesCheck,
 		client.Textf("pushes stop if one of these zones fails: %s", names),
 		"run `pier cluster set --replicas 3 --write-quorum 0`, and let at least three nodes vote (max-voters)")}
 }

@@ -20,7 +20,7 @@ type Finding struct {
 	// Node is the name of the node that the finding belongs to.
 	Node string `json:"node"`
 	// Check is the short name of the check.
-	Check string `json:"check"`
+	Check CheckName `json:"check"`
 	// Level is `ok`, `warning` (may need attention later) or `problem` (needs attention now).
 	Level string `json:"level"`
 	// Critical is true for a problem that makes valid pushes or pulls fail, or that has lost data.
@@ -46,14 +46,14 @@ type Finding struct {
 func (f Finding) IsFailingWork() bool { return !f.FailingSince.IsZero() }
 
 // Fine returns a Finding with LevelOK, which reports that the named check passed.
-func Fine(check, message string) Finding {
+func Fine(check CheckName, message string) Finding {
 	return Finding{Check: check, Level: LevelOK, Message: message}
 }
 
 // Warning returns a finding that may need an administrator's attention later. The message and the remedy can be plain
 // strings if they are constants or error messages. Otherwise, build them with Textf, so that the web UI can translate
 // it.
-func Warning[M, R string | Text](check string, message M, remedy R) Finding {
+func Warning[M, R string | Text](check CheckName, message M, remedy R) Finding {
 	return Finding{
 		Check:       check,
 		Level:       LevelWarning,
@@ -65,7 +65,7 @@ func Warning[M, R string | Text](check string, message M, remedy R) Finding {
 }
 
 // Problem returns a finding that reports something broken or unprotected. It takes the same arguments as Warning.
-func Problem[M, R string | Text](check string, message M, remedy R) Finding {
+func Problem[M, R string | Text](check CheckName, message M, remedy R) Finding {
 	finding := Warning(check, message, remedy)
 	finding.Level = LevelProblem
 	return finding
@@ -73,7 +73,7 @@ func Problem[M, R string | Text](check string, message M, remedy R) Finding {
 
 // Critical returns a problem that makes valid pushes or pulls fail, or that has lost data. Such a problem raises a
 // critical alert. It takes the same arguments as Warning.
-func Critical[M, R string | Text](check string, message M, remedy R) Finding {
+func Critical[M, R string | Text](check CheckName, message M, remedy R) Finding {
 	finding := Problem(check, message, remedy)
 	finding.Critical = true
 	return finding
@@ -84,7 +84,7 @@ func (f Finding) urgency() int {
 	switch {
 	case f.Critical:
 		return 0
-	case f.Level == LevelProblem && f.Check == "reach": // A node that doesn't answer often causes the other problems.
+	case f.Level == LevelProblem && f.Check == ReachCheck: // A node that doesn't answer often causes the other problems.
 		return 1
 	case f.Level == LevelProblem:
 		return 2
@@ -106,7 +106,10 @@ func (f Finding) withoutStart() string {
 // once, with all their names in Node. Findings that differ only in their messages follow one another, and only the last
 // has their remedy.
 func MergeFindings(findings []Finding) []Finding {
-	type kind struct{ check, level, remedy string }
+	type kind struct {
+		check         CheckName
+		level, remedy string
+	}
 
 	findings = slices.Clone(findings)
 	slices.SortStableFunc(findings, func(x, y Finding) int { return cmp.Compare(x.urgency(), y.urgency()) })

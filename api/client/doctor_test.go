@@ -33,7 +33,7 @@ func TestMergeFindingsPutsTheWorstFirst(t *testing.T) {
 		Problem("reach", "does not answer", "start it"),
 		Critical("certificate", "expired", "renew it"),
 	}) {
-		got = append(got, finding.Check)
+		got = append(got, string(finding.Check))
 	}
 
 	if want := []string{"certificate", "reach", "webhook deploy", "backup", "clock"}; !slices.Equal(got, want) {

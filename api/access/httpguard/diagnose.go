@@ -93,7 +93,7 @@ func (c *Control) Diagnose(ctx context.Context) []client.Finding {
 
 // describeDirectory turns a result of sso.Providers.Reach into a finding.
 func describeDirectory(name string, err error) client.Finding {
-	check := string(outcome.Provider.With(name))
+	check := client.CheckName(outcome.Provider.With(name))
 
 	switch {
 	case err == nil:
@@ -129,7 +129,7 @@ func (c *Control) diagnoseIssuers(ctx context.Context, snap *Snapshot) []client.
 
 	for issuer := range issuers {
 		group.Go(func() error {
-			f := client.Fine(string(outcome.Issuer.With(issuer.URL)), "this node can get its keys")
+			f := client.Fine(client.CheckName(outcome.Issuer.With(issuer.URL)), "this node can get its keys")
 			if err := c.issuers.Reach(ctx, issuer); err != nil {
 				f = client.Warning(f.Check, apierr.OneLine(err.Error()),
 					"let this node reach the issuer: the keys that the node has cached are valid for a day")

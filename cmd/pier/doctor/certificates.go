@@ -16,7 +16,7 @@ const certificateWarning = 14 * 24 * time.Hour
 // checkCertificate checks that the node has a TLS certificate for each of its host names, and that none expires soon.
 // The check includes the certificates' chains.
 func (d *Doctor) checkCertificate() client.Finding {
-	const check = "certificate"
+	const check = client.CertificateCheck
 
 	server := d.Certs.Server
 	if server == nil {
@@ -93,7 +93,7 @@ func utc(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // checkHostnames checks that the node's TLS certificate is valid for every name in --hostnames.
 func (d *Doctor) checkHostnames() client.Finding {
-	const check = "hostnames"
+	const check = client.HostnamesCheck
 
 	if d.Certs.Server == nil || len(d.Config.Access.Hostnames) == 0 {
 		return client.Finding{}
@@ -122,7 +122,7 @@ func (d *Doctor) checkHostnames() client.Finding {
 
 // checkClientCAs checks that the --tls-client-ca file can be loaded, and that none of its CAs expires soon.
 func (d *Doctor) checkClientCAs() client.Finding {
-	const check = "client-ca"
+	const check = client.ClientCACheck
 
 	clients := d.Certs.Clients
 	if clients == nil {

@@ -45,7 +45,8 @@ type chain struct {
 func (c chain) check(sent [][]byte) client.Finding {
 	cas, err := x509.ParseCertificates(bytes.Join(sent, nil))
 	if err != nil {
-		return client.Critical("certificate", client.Textf("the certificate's chain is malformed: %s", err), c.remedy())
+		return client.Critical(client.CertificateCheck,
+			client.Textf("the certificate's chain is malformed: %s", err), c.remedy())
 	}
 
 	finding := c.checkSent(cas)
@@ -77,9 +78,9 @@ func (c chain) checkSent(cas []*x509.Certificate) client.Finding {
 
 	// A lone certificate may come straight from a private root, but another CA's chain is always a mistake.
 	if len(cas) == 0 {
-		return client.Warning("certificate", message, remedy)
+		return client.Warning(client.CertificateCheck, message, remedy)
 	}
-	return client.Problem("certificate", message, remedy)
+	return client.Problem(client.CertificateCheck, message, remedy)
 }
 
 // issuersIn returns the leaf's issuer, that CA's issuer, and so on. If a CA has several certificates, it chooses the
@@ -130,14 +131,14 @@ func (c chain) checkDates(issuers []*x509.Certificate) client.Finding {
 		// Clients have their own copy of a root. Below an unknown CA, a higher certificate may be a cross-signed root.
 		isIntermediate := !isSelfIssued(ca) && (i == 0 || len(c.trustedPaths(ca, issuers, validAt)) > 0)
 		if isIntermediate {
-			return client.Critical("certificate", message, c.remedy())
+			return client.Critical(client.CertificateCheck, message, c.remedy())
 		}
-		return client.Warning("certificate", message, c.remedy())
+		return client.Warning(client.CertificateCheck, message, c.remedy())
 	}
 
 	for _, ca := range issuers {
 		if expiresSoon(ca, c.now) {
-			return client.Warning("certificate",
+			return client.Warning(client.CertificateCheck,
 				client.Textf("the CA certificate %s in the chain expires at %s", ca.Subject, utc(ca.NotAfter)), c.remedy())
 		}
 	}

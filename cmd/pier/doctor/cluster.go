@@ -14,7 +14,7 @@ import (
 // checkMembership checks that the node has joined its cluster, and that nothing keeps it from voting.
 func (d *Doctor) checkMembership() client.Finding {
 	const (
-		check       = "membership"
+		check       = client.MembershipCheck
 		startVoters = "start the voters that are down; `pier cluster status` shows them"
 	)
 
@@ -55,7 +55,7 @@ func (d *Doctor) checkVoters() client.Finding {
 		return client.Finding{}
 	}
 
-	return client.Warning("max-voters",
+	return client.Warning(client.MaxVotersCheck,
 		client.Textf("%d nodes vote, but --max-voters is %d", len(voters), d.Config.MaxVoters),
 		"only a voter that is down loses its vote; stop one for a minute, or raise the setting")
 }
@@ -67,7 +67,7 @@ func (d *Doctor) checkDNS(ctx context.Context) client.Finding {
 		return client.Finding{}
 	}
 
-	return client.Warning("dns",
+	return client.Warning(client.DNSCheck,
 		client.Textf("names that don't resolve: %s; the node uses the addresses that it remembers",
 			strings.Join(names, ", ")),
 		"repair DNS; until then the node can't find a peer whose address changes")
@@ -76,7 +76,7 @@ func (d *Doctor) checkDNS(ctx context.Context) client.Finding {
 // checkSplitBrain detects a split brain, in which known nodes belong to a different cluster or use a different secret.
 // This can happen if someone runs `pier cluster recover` while the other nodes are only unreachable, not lost.
 func (d *Doctor) checkSplitBrain(ctx context.Context) client.Finding {
-	const check = "other-cluster"
+	const check = client.OtherClusterCheck
 
 	clusters, secrets := d.Cluster.Strangers(ctx)
 	switch {
@@ -99,7 +99,7 @@ func (d *Doctor) checkSplitBrain(ctx context.Context) client.Finding {
 
 // checkGossip checks that UDP packets, which gossip uses to detect failures, reach all nodes that are up.
 func (d *Doctor) checkGossip(ctx context.Context) client.Finding {
-	const check = "gossip"
+	const check = client.GossipCheck
 
 	unreachable := d.Cluster.UDPUnreachable(ctx)
 	if len(unreachable) == 0 {
@@ -122,7 +122,7 @@ func (d *Doctor) checkGossip(ctx context.Context) client.Finding {
 func (d *Doctor) checkFlags() []client.Finding {
 	var findings []client.Finding
 	for _, flag := range d.Cluster.IgnoredFlags() {
-		findings = append(findings, client.Warning("settings",
+		findings = append(findings, client.Warning(client.SettingsCheck,
 			client.Textf("the node was started with --%s %d, but uses the cluster's value, %d",
 				flag.Name, flag.Value, flag.InUse),
 			"remove the flag, or change the cluster's setting with `pier cluster set`"))

@@ -51,7 +51,7 @@ func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 }
 
 func (d *Doctor) checkExposure() client.Finding {
-	const check = "exposure"
+	const check = client.ExposureCheck
 
 	access, err := d.State.Access()
 	if err != nil || access.Mode == "" {

@@ -35,12 +35,12 @@ func Fsck(ctx context.Context, dir string, progress Progress) (_ []client.Findin
 
 	path := filepath.Join(dir, datadir.StateFile)
 	if err := datadir.CheckStateExists(dir); err != nil {
-		return append(findings, client.Problem("state", err.Error(), datadir.LostState)), nil
+		return append(findings, client.Problem(client.StateCheck, err.Error(), datadir.LostState)), nil
 	}
 
 	state, err := fsm.Open(fsm.Config{Path: path})
 	if err != nil {
-		return append(findings, client.Problem("state", err.Error(), datadir.LostState)), nil
+		return append(findings, client.Problem(client.StateCheck, err.Error(), datadir.LostState)), nil
 	}
 	defer func() { _ = state.Close() }()
 
@@ -49,9 +49,9 @@ func Fsck(ctx context.Context, dir string, progress Progress) (_ []client.Findin
 		return nil, ctx.Err()
 	}
 	if err != nil {
-		return append(findings, client.Problem("state", err.Error(), inconsistentStateRemedy(err))), nil
+		return append(findings, client.Problem(client.StateCheck, err.Error(), inconsistentStateRemedy(err))), nil
 	}
-	findings = append(findings, client.Fine("state", "all records agree"))
+	findings = append(findings, client.Fine(client.StateCheck, "all records agree"))
 
 	layerFindings, err := checkLayers(ctx, dir, state.State, progress)
 	return append(findings, layerFindings...), err
@@ -74,14 +74,14 @@ func Left(dir string) []client.Finding {
 		return nil
 	}
 
-	return []client.Finding{client.Problem("membership",
+	return []client.Finding{client.Problem(client.MembershipCheck,
 		"the node has left its cluster, was removed, or found another cluster after a recovery", cluster.RejoinAdvice)}
 }
 
 // checkClusterFiles checks the node's identity, its cluster secret and its Raft log.
 func checkClusterFiles(dir string) []client.Finding {
 	const (
-		check       = "cluster"
+		check       = client.ClusterCheck
 		startVoters = "start the node and all other voters; it votes again when they have answered"
 	)
 
@@ -130,7 +130,7 @@ func checkClusterFiles(dir string) []client.Finding {
 
 // checkLayers verifies the digest of every blob on the node's disk, and counts the cluster's blobs that aren't there.
 func checkLayers(ctx context.Context, dir string, state *fsm.State, progress Progress) ([]client.Finding, error) {
-	const check = "layers"
+	const check = client.LayersCheck
 
 	blobDir, err := datadir.ClaimBlobDir(dir, datadir.BlobDir(dir))
 	if err != nil {

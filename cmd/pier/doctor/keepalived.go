@@ -15,7 +15,7 @@ func (d *Doctor) checkKeepalived() client.Finding {
 		return client.Finding{}
 	}
 
-	return client.Warning("keepalived",
+	return client.Warning(client.KeepalivedCheck,
 		client.Textf("keepalived isn't checking this node, so the virtual IP address %s may not fail over",
 			d.Config.VirtualIP),
 		"run `pier init` on this node to update and start keepalived; `journalctl -u keepalived` shows its log")

@@ -11,7 +11,7 @@ const enoughFiles = 4096
 
 // checkLimits warns if the process's limit on open files is too low for a busy registry.
 func (d *Doctor) checkLimits() client.Finding {
-	const check = "limits"
+	const check = client.LimitsCheck
 
 	r := d.Resources
 	if r.Files > 0 && r.Files < enoughFiles {

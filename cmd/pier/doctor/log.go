@@ -4,7 +4,7 @@ import "pier/api/client"
 
 // checkLog warns if the node has dropped log messages because it couldn't write them.
 func (d *Doctor) checkLog() client.Finding {
-	const check = "log"
+	const check = client.LogCheck
 
 	if n := d.LostLogLines(); n > 0 {
 		return client.Warning(check,

@@ -22,7 +22,7 @@ func (d *Doctor) checkNextStart(ctx context.Context) []client.Finding {
 
 	next, err := d.NextConfig(ctx)
 	if err != nil {
-		settings = client.Problem("configuration",
+		settings = client.Problem(client.ConfigurationCheck,
 			client.Textf("the node can't start again with its settings: %s", next.Redact(disk.NameUser(err))),
 			"correct the settings, or restore the file, before you restart the node")
 		next = d.Config
@@ -59,7 +59,7 @@ func (d *Doctor) checkNextFiles(next config.Config) client.Finding {
 }
 
 func lostFiles(err error, remedy client.Text) client.Finding {
-	const check = "data-files"
+	const check = client.DataFilesCheck
 
 	message := client.Textf("the node wouldn't find its data after a restart: %s", disk.NameUser(err))
 	if errors.Is(err, fs.ErrPermission) {
@@ -72,7 +72,7 @@ func lostFiles(err error, remedy client.Text) client.Finding {
 // checkNextSecret checks that the next start would load the secret that is in use. Only then does it continue with
 // checkSecret, whose advice would otherwise spread a wrong secret.
 func (d *Doctor) checkNextSecret(next config.Config) client.Finding {
-	const check = "secret"
+	const check = client.SecretCheck
 
 	hasMoved := next.SecretFile() != d.Config.SecretFile()
 	rotator := d.Cluster.Rotator()

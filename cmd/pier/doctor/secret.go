@@ -16,7 +16,7 @@ const oldSecretWarning = 7 * 24 * time.Hour
 // checkSecret checks that the cluster secret file isn't accessible to all users of the machine, and that a replacement
 // for this node would start with the same secret.
 func (d *Doctor) checkSecret() client.Finding {
-	const check = "secret"
+	const check = client.SecretCheck
 
 	path := d.Config.SecretFile()
 	mode, err := modeOf(path)
@@ -42,7 +42,7 @@ func (d *Doctor) checkSecret() client.Finding {
 // checkRotation checks that this node can take part in a rotation of the cluster secret, and warns shortly before the
 // old CA expires. Package admin separately reports which nodes a rotation is waiting for.
 func (d *Doctor) checkRotation() client.Finding {
-	const check = "secret-rotation"
+	const check = client.SecretRotationCheck
 
 	rotation, _, stateErr := d.Cluster.Rotator().State()
 	if err := cmp.Or(stateErr, d.Cluster.Rotator().Fault()); err != nil {

@@ -10,7 +10,7 @@ import (
 
 // checkStateVerified reports a state that is damaged, halted, disputed or still being checked, and a past repair.
 func (d *Doctor) checkStateVerified() client.Finding {
-	const check = "state"
+	const check = client.StateCheck
 
 	switch {
 	case d.State.Damage() != nil:

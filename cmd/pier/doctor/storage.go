@@ -26,7 +26,7 @@ const (
 )
 
 // checkMode checks that a directory is neither world-readable nor world-writable. It skips the check if path is empty.
-func checkMode(check, path string) client.Finding {
+func checkMode(check client.CheckName, path string) client.Finding {
 	if path == "" {
 		return client.Finding{}
 	}
@@ -60,7 +60,7 @@ func modeOf(path string) (fs.FileMode, error) {
 
 // checkWrites reports a disk on which writes fail or hang. A disk that is merely full is left to checkDisk.
 func (d *Doctor) checkWrites(ctx context.Context) client.Finding {
-	const check = "writes"
+	const check = client.WritesCheck
 
 	err := d.Blobs.CheckDisks(ctx)
 	if errors.Is(err, disk.ErrFaulty) || errors.Is(err, disk.ErrHangs) {
@@ -77,7 +77,7 @@ func (d *Doctor) checkReads() client.Finding {
 		return client.Finding{}
 	}
 
-	return client.Problem("reads", client.Textf("the node can't read some of its layers: %s", err),
+	return client.Problem(client.ReadsCheck, client.Textf("the node can't read some of its layers: %s", err),
 		"make the files readable for the user that runs pier, or repair the disk; then run `pier storage scrub --now`")
 }
 
@@ -85,7 +85,7 @@ func describeSpace(u disk.Usage) client.Text {
 	return client.Textf("%s free, %s of it reserved", units.FormatSize(u.Free), units.FormatSize(u.Reserve))
 }
 
-func outOfInodes(check string) client.Finding {
+func outOfInodes(check client.CheckName) client.Finding {
 	return client.Problem(check, "the disk has run out of inodes, so the node can't store pushes",
 		"delete files on this disk or enlarge its file system; `df -i` shows the free inodes")
 }
@@ -94,7 +94,7 @@ func outOfInodes(check string) client.Finding {
 // are on a different disk, since checkDisk already covers a shared disk.
 func (d *Doctor) checkDataDisk() client.Finding {
 	const (
-		check  = "data-disk"
+		check  = client.DataDiskCheck
 		remedy = "enlarge the disk of the data directory, or delete other files on it"
 	)
 
@@ -127,7 +127,7 @@ func (d *Doctor) checkCapacity() client.Finding {
 		return client.Finding{}
 	}
 
-	return client.Warning("capacity",
+	return client.Warning(client.CapacityCheck,
 		client.Textf("--capacity is %s, but the disk has only %s, so it may fill up before the others",
 			d.Config.Capacity.String(), units.FormatSize(u.Size)),
 		"lower --capacity, or remove the setting")
@@ -135,7 +135,7 @@ func (d *Doctor) checkCapacity() client.Finding {
 
 // checkDisk checks the free space on the disk that holds the blobs.
 func (d *Doctor) checkDisk() client.Finding {
-	const check = "disk"
+	const check = client.DiskCheck
 
 	usage, err := d.BlobSpace.Usage()
 	if err != nil {
@@ -192,7 +192,7 @@ func checkUntaggedOnDisk(usage disk.Usage, measure func() fsm.UnusedSpace) (_ cl
 
 	message := client.Textf("the disk is filling up, and untagged images hold %s of it: %s",
 		units.FormatSize(untagged), describeSpace(usage))
-	return client.Warning("disk", message, untaggedRemedy()), true
+	return client.Warning(client.DiskCheck, message, untaggedRemedy()), true
 }
 
 func untaggedRemedy() client.Text {
@@ -221,7 +221,7 @@ func (d *Doctor) unusedSpace() fsm.UnusedSpace {
 
 // checkBlobs reports images with layers that no node has, and blobs that this node is taking too long to replicate.
 func (d *Doctor) checkBlobs() client.Finding {
-	const check = "blobs"
+	const check = client.BlobsCheck
 
 	if loss, isLost := describeLoss(d.Blobs.Lost(), d.State.Why); isLost {
 		return client.Critical(check, loss,
@@ -231,7 +231,7 @@ func (d *Doctor) checkBlobs() client.Finding {
 
 	stats := d.Blobs.Stats()
 	if stats.Missing > 0 && stats.OldestMissing > maxReplicationLag {
-		return client.Problem("replication",
+		return client.Problem(client.ReplicationCheck,
 			client.Textf("blobs missing on this node: %d, the oldest for %s",
 				stats.Missing, stats.OldestMissing.Round(time.Second)),
 			d.missingBlobsRemedy())
@@ -287,7 +287,7 @@ func describeLoss(lost []digest.Digest, why func(digest.Digest) ([]fsm.Reason, e
 
 // checkAudit warns if the node has dropped entries from its audit log.
 func (d *Doctor) checkAudit() client.Finding {
-	const check = "audit"
+	const check = client.AuditCheck
 
 	if n := d.Audit.Dropped(); n > 0 {
 		return client.Warning(check,

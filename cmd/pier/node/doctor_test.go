@@ -101,7 +101,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 			step.harm(c, dir)
 			wait.Until(t, time.Minute, "the doctor reports the fault, and no other", func() error {
 				all := faults()
-				if len(all) != 1 || all[0].Check != step.check || all[0].Level != step.level ||
+				if len(all) != 1 || string(all[0].Check) != step.check || all[0].Level != step.level ||
 					!strings.Contains(all[0].Message, step.says) || all[0].Remedy == "" || all[0].Node != n.Name() {
 					return fmt.Errorf("findings = %+v, want one %s with %q and a remedy", all, step.level, step.says)
 				}

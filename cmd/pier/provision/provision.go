@@ -195,8 +195,8 @@ func (p *plan) certificateProblem(ctx context.Context) (string, error) {
 	}
 
 	for _, finding := range findings {
-		isUnusable := finding.Check == "certificate" && finding.Level == client.LevelProblem
-		lacksName := finding.Check == "hostnames" && finding.Level != client.LevelOK
+		isUnusable := finding.Check == client.CertificateCheck && finding.Level == client.LevelProblem
+		lacksName := finding.Check == client.HostnamesCheck && finding.Level != client.LevelOK
 		if finding.Node == p.cfg.Name && (isUnusable || lacksName) {
 			return finding.Message, nil
 		}

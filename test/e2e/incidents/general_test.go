@@ -46,7 +46,7 @@ func TestFailingWorkAloneReportsEachOutage(t *testing.T) {
 				findings, err := client.Diagnose.Do(t.Context(), s.entry().Control(), client.None{})
 				s.Must(err)
 
-				want := "layer-pulls"
+				want := client.CheckName("layer-pulls")
 				if in.pushFails {
 					want = "layer-pushes"
 				}

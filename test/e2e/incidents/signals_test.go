@@ -139,7 +139,7 @@ func checkDoctor(s *site, x *harness.Node, in incident) {
 
 	problems := slices.DeleteFunc(findings, func(f client.Finding) bool { return f.Level != client.LevelProblem })
 	isCritical := slices.ContainsFunc(problems, func(f client.Finding) bool { return f.Critical })
-	namesCause := slices.ContainsFunc(problems, func(f client.Finding) bool { return f.Check == in.check })
+	namesCause := slices.ContainsFunc(problems, func(f client.Finding) bool { return string(f.Check) == in.check })
 	if in.check == "" {
 		namesCause = len(problems) == 0
 	}

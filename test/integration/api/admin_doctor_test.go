@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -32,8 +31,8 @@ func TestFindingsAreInOrder(t *testing.T) {
 
 		var said []string
 		for _, x := range all {
-			if strings.HasPrefix(x.Check, "provider ") {
-				said = append(said, x.Check)
+			if x.Check.Kind() == "provider" {
+				said = append(said, string(x.Check))
 			}
 		}
 		if len(said) != 6 || !slices.IsSorted(said) {
@@ -48,7 +47,9 @@ func TestDoctorAsksAllNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		slow := time.Duration(0)
 		f := apitest.WithAccess(t, 3, func(c *api.Config) {
-			c.Doctor = func(context.Context) []client.Finding { return []client.Finding{client.Fine("own "+c.Name, "well")} }
+			c.Doctor = func(context.Context) []client.Finding {
+				return []client.Finding{client.Fine(client.CheckName("own").With(c.Name), "well")}
+			}
 			if c.Name == "node-1" {
 				c.Access.Now = func() time.Time { return time.Now().Add(-slow) }
 			}

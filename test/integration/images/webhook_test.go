@@ -135,7 +135,7 @@ func (r *receiver) doctorWarning() string {
 	findings, err := client.Diagnose.Do(r.c.T.Context(), r.c.Leader().Control(), client.None{})
 	r.c.Must(err)
 	for _, f := range findings {
-		if f.Check == "webhook "+r.name && f.Level != client.LevelOK {
+		if f.Check == client.WebhookCheck.With(r.name) && f.Level != client.LevelOK {
 			return f.Message
 		}
 	}

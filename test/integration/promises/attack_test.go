@@ -213,7 +213,7 @@ func TestDoctorReportsBlockedUDPAndUnreachableNodes(t *testing.T) {
 
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
-		found := func(check, level string) []string {
+		found := func(check client.CheckName, level string) []string {
 			t.Helper()
 
 			all, err := client.Diagnose.Do(t.Context(), c.Nodes[0].Control(), client.None{})

@@ -39,7 +39,7 @@ func everyMinute(do func(i int)) {
 
 // findingOf returns the finding of a check, or the zero value.
 func findingOf(findings []client.Finding, check string) client.Finding {
-	if i := slices.IndexFunc(findings, func(f client.Finding) bool { return f.Check == check }); i >= 0 {
+	if i := slices.IndexFunc(findings, func(f client.Finding) bool { return string(f.Check) == check }); i >= 0 {
 		return findings[i]
 	}
 	return client.Finding{}

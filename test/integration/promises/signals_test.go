@@ -27,7 +27,7 @@ func quotaFindings(c *harness.Cluster) []client.Finding {
 	findings, err := client.Diagnose.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
 	c.Must(err)
 
-	isOther := func(f client.Finding) bool { return !strings.HasPrefix(f.Check, "quota") }
+	isOther := func(f client.Finding) bool { return f.Check.Kind() != client.QuotaCheck }
 	return client.MergeFindings(slices.DeleteFunc(findings, isOther))
 }
 

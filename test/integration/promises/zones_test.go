@@ -43,8 +43,8 @@ func wantWarnings(c *harness.Cluster, want ...string) {
 		found, err := client.Diagnose.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
 		var got []string
 		for _, f := range found {
-			if slices.Contains([]string{"zone", "zones", "zone-capacity", "capacity", "replicas"}, f.Check) {
-				got = append(got, f.Check)
+			if slices.Contains([]client.CheckName{"zone", "zones", "zone-capacity", "capacity", "replicas"}, f.Check) {
+				got = append(got, string(f.Check))
 			}
 		}
 		slices.Sort(got)

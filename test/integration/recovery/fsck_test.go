@@ -89,7 +89,7 @@ func TestFsckReportsEachKindOfDamage(t *testing.T) {
 			found := runFsck(t, test.name, dir)
 			reported := false
 			for _, f := range found {
-				if f.Level != client.LevelOK && (f.Check != test.check || f.Level != test.level) {
+				if f.Level != client.LevelOK && (string(f.Check) != test.check || f.Level != test.level) {
 					t.Errorf("%s: fsck reported %+v, want only the check %q at level %q", test.name, f, test.check, test.level)
 				}
 				reported = reported || f.Level != client.LevelOK

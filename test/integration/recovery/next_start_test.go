@@ -27,7 +27,8 @@ func wantStartProblem(c *harness.Cluster, text string) {
 	findings, err := client.Diagnose.Do(c.T.Context(), c.Nodes[0].Control(), client.None{})
 	c.Must(err)
 	findings = slices.DeleteFunc(findings, func(f client.Finding) bool {
-		return f.Level != client.LevelProblem || !slices.Contains([]string{"configuration", "secret", "data-files"}, f.Check)
+		checks := []client.CheckName{client.ConfigurationCheck, client.SecretCheck, client.DataFilesCheck}
+		return f.Level != client.LevelProblem || !slices.Contains(checks, f.Check)
 	})
 
 	if text == "" && len(findings) == 0 {

@@ -154,7 +154,7 @@ func (f *Fixture) Doctor() map[string]string {
 
 	levels := map[string]string{}
 	for _, finding := range findings {
-		key := finding.Node + " " + finding.Check
+		key := finding.Node + " " + string(finding.Check)
 		repeated := levels[key] != ""
 		needsRemedy := finding.Level != client.LevelOK
 		hasRemedy := finding.Remedy != ""
