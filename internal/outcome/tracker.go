@@ -122,8 +122,7 @@ func (t *Tracker) Failures() []Failure {
 
 	var failures []Failure
 	for work, s := range t.streaks {
-		// A scrub's next attempt is a month away, so its first failure counts.
-		if (s.isLasting() || work == Scrub) && !s.hasRecovered() {
+		if (s.isLasting() || work.isRare()) && !s.hasRecovered() {
 			failures = append(failures, Failure{Work: work, Since: s.first, Err: s.err, Subjects: s.failingSubjects()})
 		}
 	}

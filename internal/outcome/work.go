@@ -51,6 +51,10 @@ const (
 	Syncs        Work = "syncs"
 )
 
+// isRare reports whether the work's next attempt is so far away that its first failure counts. A scrub, for
+// example, runs once a month.
+func (w Work) isRare() bool { return w == Scrub }
+
 // ErrUnprovenCertificate marks the failures of Handshakes that are an outage, because no client is known to accept the
 // node's current certificate.
 var ErrUnprovenCertificate = errors.New("this node has served no push or pull with it")
