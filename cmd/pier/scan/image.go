@@ -280,6 +280,9 @@ func (r *runner) withCounts(ctx context.Context, result Result, image, attachmen
 		}
 		err = report.ErrNoScan
 	}
+	if err == nil && r.Gate && findings.Gate == nil {
+		err = errors.New("the node's response has no counts for --fail-on; check the node's version")
+	}
 	if err != nil {
 		result.Status = Failed
 		result.Error = "the report is attached, but its findings can't be counted: " + err.Error()
