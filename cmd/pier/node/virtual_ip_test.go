@@ -22,7 +22,7 @@ import (
 )
 
 // A node's report of its virtual IP address must survive JSON encoding. Without --virtual-ip the report must be empty
-// but not nil, so that peers can tell the node from one of version 0.3.0, which reports nothing.
+// but not nil, so that peers can tell the node from one that can't list its addresses.
 func TestVirtualIPReportSurvivesJSONEncoding(t *testing.T) {
 	for setting, want := range map[string]map[string]bool{
 		"":              {},
