@@ -1,6 +1,7 @@
 package images_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"testing"
@@ -9,6 +10,7 @@ import (
 
 	"pier/fsm"
 	"pier/images"
+	"pier/test/kit/image"
 )
 
 var latest = images.Reference{Repo: "app", Tag: "latest"}
@@ -65,5 +67,49 @@ func TestLogRefusesBlobsThatBypassTheGate(t *testing.T) {
 
 		_, err := s.Gate.ProposeContent(ctx, s.caller, link)
 		s.must(err)
+	})
+}
+
+// A blob is deleted and collected after a push has counted its replicas, and is uploaded again before the manifest is
+// committed. The counted file is gone, so only a new count can tell whether the image could be pulled.
+func TestPushCountsAgainIfItsBlobWasReplaced(t *testing.T) {
+	withStandalone(t, func(ctx context.Context, s standalone) {
+		config := image.RandomConfig()
+		manifest := image.Manifest{Config: config.Descriptor}.Build()
+
+		upload := func() {
+			s.must(s.Blobs.Put(ctx, s.caller, "app", config.Digest, bytes.NewReader(config.Body)))
+		}
+		deleteAndCollect := func() {
+			_, err := s.node.Propose(ctx, fsm.DeleteBlob{Repo: "app", Digest: config.Digest})
+			s.must(err)
+			_, err = s.sync.Collect(ctx)
+			s.must(err)
+		}
+
+		// The second upload went to a node that has been lost since.
+		upload()
+		s.node.beforeNext = func() {
+			deleteAndCollect()
+			link := fsm.LinkBlob{Repo: "app", Digest: config.Digest, Size: config.Size, Origin: "lost"}
+			_, err := s.node.Propose(ctx, link)
+			s.must(err)
+		}
+
+		err := s.put(latest, manifest)
+		if _, isMissing := errors.AsType[*images.MissingLayersError](err); !isMissing {
+			t.Errorf("a push whose counted replica was collected = %v, want an error about the missing layer", err)
+		}
+
+		// If the second upload has its replicas, the client notices nothing.
+		upload()
+		s.node.beforeNext = func() {
+			deleteAndCollect()
+			upload()
+		}
+
+		if err := s.put(latest, manifest); err != nil {
+			t.Errorf("a push whose blob was uploaded again = %v, want success", err)
+		}
 	})
 }

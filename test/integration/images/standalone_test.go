@@ -32,6 +32,7 @@ type standalone struct {
 	t      *testing.T
 	caller propose.Caller
 	node   *onlyNode
+	sync   *blobsync.Sync
 }
 
 // withStandalone runs a test against a new standalone in a synctest bubble.
@@ -56,6 +57,7 @@ func withAuditedStandalone(t *testing.T, audit func(string, []string), test func
 		s.node = node
 		blobs, err := blobsync.New(blobsync.Config{}, files, images.BlobIndex{State: machine.State, Log: node}, node)
 		s.must(err)
+		s.sync = blobs
 
 		ctx, stop := context.WithCancel(t.Context())
 		var background sync.WaitGroup
@@ -112,11 +114,19 @@ func (s standalone) put(ref images.Reference, manifest image.Blob) error {
 type onlyNode struct {
 	machine *fsm.Machine
 	mu      sync.Mutex
+
+	// beforeNext, if set, is called once, between the proposal of the next command and its commit.
+	beforeNext func()
 }
 
 func (n *onlyNode) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	if err := late.Confirm(ctx, time.Time{}); err != nil {
 		return nil, err
+	}
+
+	if meanwhile := n.beforeNext; meanwhile != nil {
+		n.beforeNext = nil
+		meanwhile()
 	}
 
 	n.mu.Lock()
