@@ -1,8 +1,11 @@
 package fsm
 
 import (
+	"crypto/sha256"
+	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -38,5 +41,31 @@ func TestReceivingASnapshotOnAFullDiskReleasesReservedSpace(t *testing.T) {
 
 	if err := install(follower, snapshot); err != nil {
 		t.Errorf("second attempt to install the snapshot = %v, want success", err)
+	}
+}
+
+// Raft deletes a follower's log once the snapshot is installed, so the snapshot must be on the disk by then. On Linux,
+// /dev/null reads like an empty file, but refuses a sync with EINVAL.
+func TestReceivedSnapshotIsRefusedUnlessItIsSynced(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "f")
+	follower := open(t, path)
+
+	// The sink removes its file after a failure, so it must know the device only by the name of a link.
+	if err := os.Symlink(os.DevNull, path+nextSuffix); err != nil {
+		t.Fatal(err)
+	}
+	unsyncable, err := os.OpenFile(path+nextSuffix, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	incoming := &sink{state: follower.applier, file: unsyncable, writer: follower.budget.Writer(unsyncable, 0)}
+	checksum := sha256.Sum256(nil)
+	if _, err := incoming.Write(checksum[:]); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := incoming.Close(); !errors.Is(err, syscall.EINVAL) {
+		t.Errorf("closing a snapshot that can't be synced = %v, want the error of the sync", err)
 	}
 }
