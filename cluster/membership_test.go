@@ -15,6 +15,7 @@ import (
 
 	"pier/cluster/gossip"
 	"pier/cluster/health"
+	"pier/cluster/raftnet"
 	"pier/cluster/transport"
 	"pier/internal/model"
 	"pier/test/kit/bubble"
@@ -456,5 +457,34 @@ func TestNonMembersAreRefused(t *testing.T) {
 		_, _ = conn.Write([]byte("GET / HTTP/1.1\r\n\r\n"))
 
 		nodes[1].mustPut("a", "1")
+	})
+}
+
+// Each of two removals is checked while the other node is still a member, and may rely on its vote and its replicas.
+// The test bypasses the reservations, which an operator can cancel at any time.
+func TestRemovalFailsIfTheMembersChangeAfterItsCheck(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		leader := waitLeader(t, nodes)
+
+		// Hold back both changes until their checks have passed.
+		release, err := leader.cluster.raft.HoldChanges(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(raftnet.ChangeTimeout/2, release)
+
+		var both sync.WaitGroup
+		errs := make([]error, 2)
+		for i, follower := range nodesExcept(nodes, leader) {
+			request := removeRequest{ID: follower.cluster.ID()}
+			both.Go(func() { errs[i] = leader.cluster.removeHere(t.Context(), request) })
+		}
+		both.Wait()
+
+		if members := len(leader.cluster.raft.Servers()); members != 2 {
+			t.Errorf("members after two concurrent removals = %d (errors: %v), want 2", members, errs)
+		}
 	})
 }
