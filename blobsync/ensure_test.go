@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -133,6 +134,59 @@ func TestEnsureRemembersConfirmations(t *testing.T) {
 		b.Since++
 		if err := ensure(); err == nil {
 			t.Error("Ensure relied on a confirmation from before the blob's latest upload, want an error")
+		}
+	})
+}
+
+// A node can lose a file without a restart, so its confirmation must not count forever.
+func TestConfirmationsExpire(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		origin, peer := g.nodes[0], g.nodes[1]
+
+		b := origin.push(payload(100, "shared"))
+		if err := origin.Ensure(t.Context(), []model.Blob{b}); err != nil {
+			t.Fatal(err)
+		}
+
+		peer.answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
+			http.Error(w, "the disk has failed", http.StatusInternalServerError)
+			return true
+		})
+		time.Sleep(confirmationTTL)
+
+		if err := origin.Ensure(t.Context(), []model.Blob{b}); err == nil {
+			t.Error("Ensure relied on an expired confirmation, want an error")
+		}
+	})
+}
+
+// The write quorum is fixed only for one attempt, so a push that keeps waiting has to reach the new one.
+func TestWaitingPushAdoptsARaisedReplicaCount(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var replicas atomic.Int64
+		replicas.Store(2)
+		settings := func() model.Replication { return model.Replication{Replicas: int(replicas.Load())} }
+
+		g := newTestCluster(t, 4, Config{Replication: settings}, 0)
+		origin := g.nodes[0]
+		for _, x := range g.nodes[1:] {
+			x.down.Store(true)
+		}
+
+		b := origin.push(payload(100, "overlap"))
+		done := make(chan error, 1)
+		go func() { done <- origin.Ensure(t.Context(), []model.Blob{b}) }()
+
+		// The setting changes during the first attempt. A second node, which used to be enough, returns after it.
+		time.Sleep(time.Second)
+		replicas.Store(4)
+		time.Sleep(ensureTimeout / 3)
+		g.nodes[1].down.Store(false)
+
+		err := <-done
+		if short, ok := errors.AsType[*TooFewReplicasError](err); !ok || short.Need != 3 {
+			t.Errorf("Ensure with two of four replicas = %v, want a TooFewReplicasError that needs 3", err)
 		}
 	})
 }
