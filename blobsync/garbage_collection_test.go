@@ -295,3 +295,31 @@ func TestNoBlobIsRemovedBeforeTheStateIsChecked(t *testing.T) {
 		})
 	})
 }
+
+// Without a quorum, a node can't know whether a hidden blob has been uploaded again, and counted by a push.
+func TestHiddenFilesAreRestoredIfTheQuorumIsLost(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{}, 0)
+		b := g.nodes[0].push(payload(1000, "deleted"))
+		x := g.nodes[1]
+		x.waitForBlob(b)
+		if err := g.Drop(t.Context(), b); err != nil {
+			t.Fatal(err)
+		}
+
+		noQuorum := errors.New("no majority")
+		g.catchUp = func() error {
+			if x.store.Aside.Has(b.Digest) {
+				return noQuorum
+			}
+			return nil
+		}
+
+		if _, err := x.Collect(t.Context()); !errors.Is(err, noQuorum) {
+			t.Errorf("Collect that loses the quorum = %v, want the error of the catch-up", err)
+		}
+		if !x.holds(b) {
+			t.Error("the file was removed without the latest state, want it restored")
+		}
+	})
+}
