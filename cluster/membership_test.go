@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/cluster/gossip"
 	"pier/cluster/health"
 	"pier/cluster/raftnet"
@@ -485,6 +487,29 @@ func TestRemovalFailsIfTheMembersChangeAfterItsCheck(t *testing.T) {
 
 		if members := len(leader.cluster.raft.Servers()); members != 2 {
 			t.Errorf("members after two concurrent removals = %d (errors: %v), want 2", members, errs)
+		}
+	})
+}
+
+// One of the remaining nodes may fail next, so a node doesn't leave just because each of its blobs has another replica.
+func TestLeaveWaitsForAWriteQuorumOfReplicas(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		leader := waitLeader(t, nodes)
+		leaver := nodesExcept(nodes, leader)[0]
+
+		// A blob has a replica on the leader, and no other remaining node copies it.
+		h.replicas.mu.Lock()
+		h.replicas.only[leader.cluster.ID()] = []digest.Digest{"sha256:1"}
+		h.replicas.mu.Unlock()
+
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+
+		err := leaver.cluster.Leave(ctx, false, func() {})
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Leave while a blob lacks its write quorum = %v, want it to wait until its context ends", err)
 		}
 	})
 }
