@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -291,6 +292,48 @@ func TestSurplusReplicaDoesNotExcuseADeparture(t *testing.T) {
 		}
 		if stranded != 1 {
 			t.Errorf("without its only holder, %d blobs are stranded, want 1 despite the surplus replica", stranded)
+		}
+	})
+}
+
+// A removal counts the replica of a node that has yet to learn of that removal, and still takes its replica for surplus.
+func TestLaggingNodeKeepsTheReplicaThatARemovalHasCounted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
+		departing, lagging := g.nodes[0], g.nodes[1]
+
+		var promises atomic.Bool
+		departing.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			refuses := r.URL.Path == "/blobs/keeps" && !promises.Load()
+			if refuses {
+				http.Error(w, "not now", http.StatusServiceUnavailable)
+			}
+			return refuses
+		})
+
+		b := lagging.push(g.payloadPlacedOn(10, departing.id))
+		departing.waitForBlob(b)
+
+		latest := &map[model.NodeID]model.Node{departing.id: {Draining: true}}
+		departing.view.Store(latest)
+		if stranded := departing.strandedWithout(departing.id, nil).Blobs; stranded != 0 {
+			t.Fatalf("the removal would strand %d blobs, want it to count the lagging node's replica", stranded)
+		}
+
+		g.catchUp = func() error { return errors.New("no majority") }
+		promises.Store(true)
+		lagging.surplus.release(t.Context(), []model.Blob{b})
+		if !lagging.holds(b) {
+			t.Fatal("a node that can't catch up has released its replica, want it kept")
+		}
+
+		g.catchUp = func() error {
+			lagging.view.Store(latest)
+			return nil
+		}
+		lagging.surplus.release(t.Context(), []model.Blob{b})
+		if !lagging.holds(b) {
+			t.Error("the node has released the last remaining replica, want it to learn of the removal first")
 		}
 	})
 }
