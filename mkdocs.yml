@@ -150,5 +150,10 @@ nav:
   - Project:
       - Changelog: project/changelog.md
       - Architecture: project/architecture.md
+      - Why an acknowledged push survives: contributing/push-survives.md
+      - Code map: contributing/code-map.md
       - Contributing: project/contributing.md
+      - How to add a feature: contributing/features.md
+      - Tests and benchmarks: contributing/tests.md
+      - Compatibility and releases: contributing/releases.md
       - Report a vulnerability: project/security.md

@@ -26,7 +26,7 @@ PAGES = {
 }
 
 # The headings of these pages would match almost any search.
-MENTIONS_EVERYTHING = re.compile(r"$|project/|concepts/glossary|reference/(api|cheat-sheet|commands)")
+MENTIONS_EVERYTHING = re.compile(r"$|project/|contributing/|concepts/glossary|reference/(api|cheat-sheet|commands)")
 
 RELATIVE_LINK = re.compile(r"\[(?P<label>[^\[\]]*)\]\((?P<path>[^):#]+)(?P<anchor>#[^)]*)?\)")
 CALLOUT = re.compile(r"^> \*\*(?P<kind>Note|Warning):\*\*(?P<text>.*(?:\n>.*)*)", re.MULTILINE)

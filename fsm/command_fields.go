@@ -16,7 +16,8 @@ import (
 //	Comment string `level:"4"`
 //
 // While its optional fields are empty, a struct is encoded exactly as it was without them. A command that sets one, at
-// any depth, has at least that field's level. DESIGN.md gives the reasons, and CONTRIBUTING.md lists the steps.
+// any depth, has at least that field's level. DESIGN.md gives the reasons, and docs/contributing/features.md
+// lists the steps.
 
 // layout lists the encoded fields of a struct: first the required ones, and then the optional ones, sorted by level.
 type layout []encodedField

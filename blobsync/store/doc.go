@@ -21,7 +21,8 @@
 //
 //   - The directory tree is the only list of blobs.
 //   - A file under blobs/ is complete, and its digest was checked. It has been fsynced, unless it has a marker in
-//     unsynced/. It is never overwritten, only moved to aside/, removed/ or quarantine/.
+//     unsynced/. It is never written to. It is only moved to aside/, removed/ or quarantine/, or replaced with a
+//     verified upload of the same blob.
 //   - Uploads and downloads are hashed while they are written. They are on the same file system as blobs/, and become
 //     blobs by a single rename.
 //   - A file is verified before it is read, unless this process has verified it and it hasn't changed since. After

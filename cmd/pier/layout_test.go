@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// The first two words of a command name its file, as ARCHITECTURE.md says.
+// The first two words of a command name its file, as docs/contributing/code-map.md says.
 func TestNameOfACommandLeadsToItsFile(t *testing.T) {
 	for _, noun := range newRoot().Commands() {
 		wantConstructor(t, noun, noun.Name(), "New")

@@ -9,8 +9,12 @@ import (
 )
 
 // floors are the layers of the architecture, from top to bottom. Each is a top-level directory. A package may import
-// only from its own layer and from lower ones.
+// only from its own layer and from lower ones. The packages of the core are side by side, and only their subpackages
+// have an order.
 var floors = []string{"test", "cmd", "api", "images", "cluster", "fsm", "blobsync", "internal"}
+
+// core lists the packages that know nothing about each other.
+var core = []string{"cluster", "fsm", "blobsync"}
 
 // arrows lists the packages of this module that each package may import, where "*" allows all of them. A package
 // without an entry follows the entry of its nearest parent directory, and may import nothing if there is none. In
@@ -213,6 +217,16 @@ func TestAllowedImportsNeverPointToAHigherLayer(t *testing.T) {
 			pointsDown := depth(from) >= 0 && depth(to) >= depth(from)
 			if to != "*" && !pointsDown {
 				t.Errorf("the table allows %s to import %s, which isn't in the same or a lower layer", from, to)
+			}
+		}
+	}
+}
+
+func TestPackagesOfTheCoreAreIndependent(t *testing.T) {
+	for _, from := range core {
+		for _, to := range reachable(allowed(from)) {
+			if slices.Contains(core, to) {
+				t.Errorf("the table lets %s depend on %s; connect the two in images or cmd/pier/node instead", from, to)
 			}
 		}
 	}

@@ -55,6 +55,8 @@ var promiseTests = map[string][]string{
 	},
 	"lose fewer than half of the nodes": {
 		"promises.TestImageSurvivesTheNodeThatAcceptedIt",
+		"promises.TestIndexWaitsForTheReplicasOfItsPlatforms",
+		"promises.TestManifestIsRefusedIfItsLayerWasLost",
 	},
 	"after losing a [zone]": {
 		"promises.TestPushSurvivesTheLossOfItsZone",
