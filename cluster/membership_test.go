@@ -513,3 +513,28 @@ func TestLeaveWaitsForAWriteQuorumOfReplicas(t *testing.T) {
 		}
 	})
 }
+
+// A push can count a replica on a leaving node until that node stops confirming, so only a check after that is final.
+func TestLeaveChecksAgainAfterItStopsConfirming(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.startNodes(3)
+		leaver := nodesExcept(nodes, waitLeader(t, nodes))[0]
+
+		h.replicas.mu.Lock()
+		h.replicas.late = 2
+		h.replicas.mu.Unlock()
+
+		if err := leaver.cluster.Leave(t.Context(), false, func() {}); err != nil {
+			t.Fatal(err)
+		}
+
+		h.replicas.mu.Lock()
+		defer h.replicas.mu.Unlock()
+
+		if !h.replicas.leaving || len(h.replicas.only) > 0 {
+			t.Errorf("the node left with %d blobs short of replicas, and had stopped confirming: %t; want 0 and true",
+				len(h.replicas.only), h.replicas.leaving)
+		}
+	})
+}
