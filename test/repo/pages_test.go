@@ -23,9 +23,10 @@ var (
 	placeholder = regexp.MustCompile(`\b[A-Z][A-Z0-9_]{2,}\b`)
 )
 
-// foreignNames look like files or Go names on the contributors' pages, but aren't part of this repository.
+// foreignNames look like files or Go names on the contributors' pages, but aren't part of this commit.
 var foreignNames = []string{
 	".build/screenshots", ".build/site", "origin/main", "t.Skip", "testing/synctest", "time.Sleep",
+	"TestDurations", // The walk-through in CONTRIBUTING.md starts from an old commit.
 }
 
 // The pages for contributors must not send their readers to code that has moved or is gone. A name that links to a Go
