@@ -71,6 +71,18 @@ func (c *cluster) mustKeep(layout *placement.Layout, b model.Blob) bool {
 	return layout.Holds(c.peers.ID(), b.Digest) && !c.objectState(b).RelievesHolders()
 }
 
+// coveredByBucket returns the blobs whose objects count. The caller must have hidden their replicas: a push that has
+// relied on one before then has seen no newer state than this function does (rule 3).
+func (s *surplusBlobs) coveredByBucket(ctx context.Context, blobs []model.Blob) []model.Blob {
+	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
+	defer cancel()
+
+	if len(blobs) == 0 || s.index.Current(ctx) != nil {
+		return nil
+	}
+	return filterBlobs(blobs, s.objectAllowsRelease)
+}
+
 // objectAllowsRelease is like objectReplacesReplicas, but excuses a cache node that can't read the bucket. No push
 // relies on its files.
 func (c *cluster) objectAllowsRelease(b model.Blob) bool {

@@ -128,35 +128,21 @@ func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
 func (s *surplusBlobs) release(ctx context.Context, blobs []model.Blob) {
 	if s.cfg.Bucket.Mode() != model.NoBucket {
 		stored := s.pruneStale(s.layout(), filterBlobs(blobs, s.objectAllowsRelease))
-		s.moveToCache(ctx, stored, func() []model.Blob { return filterBlobs(stored, s.objectAllowsRelease) })
+		s.moveToCache(stored, func() []model.Blob { return s.coveredByBucket(ctx, stored) })
 
 		blobs = filterBlobs(blobs, func(b model.Blob) bool { return !s.objectState(b).RelievesHolders() })
 	}
 
 	candidates := s.unneeded(ctx, blobs, true)
-	s.moveToCache(ctx, candidates, func() []model.Blob { return s.unneeded(ctx, candidates, false) })
+	s.moveToCache(candidates, func() []model.Blob { return s.unneeded(ctx, candidates, false) })
 }
 
-// moveToCache hides the replicas of the candidates, catches up, and then releases those that confirm returns. A push or
-// a removal that has counted one of the replicas did so before it was hidden, and so has seen no newer state than
-// confirm does. If this node can't catch up, it releases nothing.
-func (s *surplusBlobs) moveToCache(ctx context.Context, candidates []model.Blob, confirm func() []model.Blob) {
-	if len(candidates) == 0 {
-		return
-	}
-
+// moveToCache hides the replicas of the candidates, and then releases those that confirm returns.
+func (s *surplusBlobs) moveToCache(candidates []model.Blob, confirm func() []model.Blob) {
 	for _, b := range candidates {
 		s.store.Releasing.Store(b.Digest, true)
 	}
 	defer s.store.Releasing.Clear()
-
-	catchingUp, cancel := context.WithTimeout(ctx, stateTimeout)
-	defer cancel()
-
-	if err := s.index.Current(catchingUp); err != nil {
-		s.cfg.Logger.Debug("can't release surplus replicas without the latest state", "err", err)
-		return
-	}
 
 	for _, b := range confirm() {
 		if err := s.store.Cache.Add(b.Digest, b.Size); err != nil {

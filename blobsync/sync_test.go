@@ -296,46 +296,38 @@ func TestSurplusReplicaDoesNotExcuseADeparture(t *testing.T) {
 	})
 }
 
-// A removal counts the replica of a node that has yet to learn of that removal, and still takes its replica for surplus.
-func TestLaggingNodeKeepsTheReplicaThatARemovalHasCounted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
-		departing, lagging := g.nodes[0], g.nodes[1]
+// A node whose disk is too full to apply the log needs its releases most, so a release doesn't catch up. A removal
+// therefore counts only the replicas of nodes that know of it, and such a node must keep its replica.
+func TestReleaseGoesByTheLocalState(t *testing.T) {
+	for _, knowsOfRemoval := range []bool{true, false} {
+		bubble.Run(t, fmt.Sprint(knowsOfRemoval), func(t *testing.T) {
+			g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
+			holder, other := g.nodes[0], g.nodes[1]
 
-		var promises atomic.Bool
-		departing.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-			refuses := r.URL.Path == "/blobs/keeps" && !promises.Load()
-			if refuses {
-				http.Error(w, "not now", http.StatusServiceUnavailable)
+			var promises atomic.Bool
+			holder.answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+				refuses := r.URL.Path == "/blobs/keeps" && !promises.Load()
+				if refuses {
+					http.Error(w, "not now", http.StatusServiceUnavailable)
+				}
+				return refuses
+			})
+
+			b := other.push(g.payloadPlacedOn(10, holder.id))
+			holder.waitForBlob(b)
+
+			if knowsOfRemoval {
+				other.view.Store(&map[model.NodeID]model.Node{holder.id: {Draining: true}})
 			}
-			return refuses
+			g.catchUp = func() error { return errors.New("the disk is full") }
+			promises.Store(true)
+
+			other.surplus.release(t.Context(), []model.Blob{b})
+			if kept := other.holds(b); kept != knowsOfRemoval {
+				t.Errorf("the node keeps its replica: %t, want that only if it knows of the removal: %t", kept, knowsOfRemoval)
+			}
 		})
-
-		b := lagging.push(g.payloadPlacedOn(10, departing.id))
-		departing.waitForBlob(b)
-
-		latest := &map[model.NodeID]model.Node{departing.id: {Draining: true}}
-		departing.view.Store(latest)
-		if stranded := departing.strandedWithout(departing.id, nil).Blobs; stranded != 0 {
-			t.Fatalf("the removal would strand %d blobs, want it to count the lagging node's replica", stranded)
-		}
-
-		g.catchUp = func() error { return errors.New("no majority") }
-		promises.Store(true)
-		lagging.surplus.release(t.Context(), []model.Blob{b})
-		if !lagging.holds(b) {
-			t.Fatal("a node that can't catch up has released its replica, want it kept")
-		}
-
-		g.catchUp = func() error {
-			lagging.view.Store(latest)
-			return nil
-		}
-		lagging.surplus.release(t.Context(), []model.Blob{b})
-		if !lagging.holds(b) {
-			t.Error("the node has released the last remaining replica, want it to learn of the removal first")
-		}
-	})
+	}
 }
 
 // A push must succeed while one node is draining and another one is down.

@@ -538,3 +538,30 @@ func TestLeaveChecksAgainAfterItStopsConfirming(t *testing.T) {
 		}
 	})
 }
+
+// Until a node has applied the drain mark, it takes the departing node for a holder, and may release its own replica.
+func TestRemovalCountsNoReplicaOnALaggingNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		h := newTestCluster(t)
+		nodes := h.newNodes(4)
+		lagging := nodes[3]
+		lagging.editConfig(nonVoter)
+		startAll(nodes...)
+
+		leader := waitLeader(t, nodes)
+		departing := nodesExcept(nodes[:3], leader)[0].cluster.ID()
+
+		h.replicas.mu.Lock()
+		h.replicas.keeper = lagging.cluster.ID()
+		h.replicas.mu.Unlock()
+
+		release := lagging.hangLog()
+		err := leader.cluster.Remove(t.Context(), departing, false)
+		release()
+		if !errors.Is(err, health.ErrLastReplica) {
+			t.Fatalf("a removal that leaves the last replica on a lagging node = %v, want ErrLastReplica", err)
+		}
+
+		eventually(t, func() error { return leader.cluster.Remove(t.Context(), departing, false) })
+	})
+}
