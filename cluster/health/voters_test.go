@@ -161,8 +161,8 @@ func parseMembers(text string) (members []Observation) {
 	return members
 }
 
-// settleVoters applies the membership changes that NextAction proposes until there are no more. It returns the IDs of the
-// resulting voters, separated by spaces.
+// settleVoters applies the membership changes that NextAction proposes until there are no more. It returns the IDs of
+// the resulting voters, separated by spaces.
 func settleVoters(t *testing.T, members []Observation, maxVoters int) string {
 	t.Helper()
 
