@@ -257,7 +257,7 @@ func (s *surplusBlobs) collectKeeps(
 
 // askKeeps returns the digests of the blobs that a node has, and won't release without first checking with the other
 // nodes. askKeeps fails if that node and this node disagree on the number of replicas, since their decisions could then
-// conflict.
+// conflict. It also fails if that node is drained.
 func (c *cluster) askKeeps(ctx context.Context, id model.NodeID, blobs []model.Blob) ([]digest.Digest, error) {
 	return c.askList(ctx, id, fmt.Sprintf("keeps?replicas=%d", c.cfg.Replication().Replicas), blobs)
 }
@@ -269,6 +269,12 @@ func (s *surplusBlobs) serveKeeps(w http.ResponseWriter, r *http.Request) {
 	if theirs != strconv.Itoa(ours) {
 		message := fmt.Sprintf("the replicas setting is %d on this node, but %s on the requesting node", ours, theirs)
 		http.Error(w, message, http.StatusConflict)
+		return
+	}
+
+	// A drained node may be removed at any moment, and a caller that lags behind doesn't know that.
+	if s.layout().Node(s.peers.ID()).Draining {
+		http.Error(w, "this node is drained", http.StatusConflict)
 		return
 	}
 

@@ -296,11 +296,11 @@ func TestSurplusReplicaDoesNotExcuseADeparture(t *testing.T) {
 	})
 }
 
-// A node whose disk is too full to apply the log needs its releases most, so a release doesn't catch up. A removal
-// therefore counts only the replicas of nodes that know of it, and such a node must keep its replica.
-func TestReleaseGoesByTheLocalState(t *testing.T) {
-	for _, knowsOfRemoval := range []bool{true, false} {
-		bubble.Run(t, fmt.Sprint(knowsOfRemoval), func(t *testing.T) {
+// A node whose disk is too full to apply the log needs its releases most, so a release doesn't catch up. Such a node
+// can't know that the holder is being removed, and that the removal has counted its replica.
+func TestLaggingNodeReleasesUnlessTheHolderIsDrained(t *testing.T) {
+	for _, isDrained := range []bool{true, false} {
+		bubble.Run(t, fmt.Sprint(isDrained), func(t *testing.T) {
 			g := newTestCluster(t, 2, Config{Replication: replication(1, 0)}, 0)
 			holder, other := g.nodes[0], g.nodes[1]
 
@@ -316,15 +316,15 @@ func TestReleaseGoesByTheLocalState(t *testing.T) {
 			b := other.push(g.payloadPlacedOn(10, holder.id))
 			holder.waitForBlob(b)
 
-			if knowsOfRemoval {
-				other.view.Store(&map[model.NodeID]model.Node{holder.id: {Draining: true}})
+			if isDrained {
+				holder.view.Store(&map[model.NodeID]model.Node{holder.id: {Draining: true}})
 			}
 			g.catchUp = func() error { return errors.New("the disk is full") }
 			promises.Store(true)
 
 			other.surplus.release(t.Context(), []model.Blob{b})
-			if kept := other.holds(b); kept != knowsOfRemoval {
-				t.Errorf("the node keeps its replica: %t, want that only if it knows of the removal: %t", kept, knowsOfRemoval)
+			if kept := other.holds(b); kept != isDrained {
+				t.Errorf("the node keeps its replica: %t, want that only if the holder is drained: %t", kept, isDrained)
 			}
 		})
 	}

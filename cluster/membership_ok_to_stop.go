@@ -88,9 +88,6 @@ func (m *membership) assess(ctx context.Context, d health.Departure, check repli
 	plan := placement.Departure{Departing: d.Nodes, Remaining: after.Holders(), Verify: check.verify}
 	if check.durable {
 		plan.Successor = after.Layout()
-	} else if d.Permanent {
-		// A node that hasn't applied the drain mark may still release its replica in favor of the departing node's.
-		plan.Remaining = m.node.upToDateAmong(ctx, plan.Remaining)
 	}
 
 	var err error

@@ -43,10 +43,15 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 			return m.requestRemoval(ctx, id, true)
 		}
 
+		runs := m.node.answers(id)
+		if runs {
+			m.awaitMark(ctx, id)
+		}
+
 		// The leader always checks that other replicas exist. Verifying their contents first is useful only if the
 		// departing node is still up, so that a damaged replica can be repaired from it.
 		m.node.waits.set(id, waitForReplicaCheck)
-		result, err := m.reassess(ctx, d, replicaCheck{verify: true, skip: !m.node.answers(id)})
+		result, err := m.reassess(ctx, d, replicaCheck{verify: true, skip: !runs})
 		if err != nil {
 			return err
 		}
@@ -57,6 +62,17 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 
 		return m.requestRemoval(ctx, id, false)
 	})
+}
+
+// awaitMark gives a departing node some time to apply its drain mark, after which no node can release a replica in its
+// favor. It doesn't insist, because a node with a failed disk or a halted state must be removable too.
+func (m *membership) awaitMark(ctx context.Context, id model.NodeID) {
+	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
+	defer cancel()
+
+	if err := m.reads.readIndex(ctx); err == nil {
+		_ = m.node.waitAppliedOn(ctx, id, m.node.state.AppliedIndex())
+	}
 }
 
 // checkOtherVoter returns ErrLastVoter if the cluster has no voter besides the given node.

@@ -539,29 +539,28 @@ func TestLeaveChecksAgainAfterItStopsConfirming(t *testing.T) {
 	})
 }
 
-// Until a node has applied the drain mark, it takes the departing node for a holder, and may release its own replica.
-func TestRemovalCountsNoReplicaOnALaggingNode(t *testing.T) {
+// Until a node has applied its drain mark, other nodes may release their replicas in its favor.
+func TestRemovalWaitsUntilItsNodeKnowsOfIt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		h := newTestCluster(t)
-		nodes := h.newNodes(4)
-		lagging := nodes[3]
-		lagging.editConfig(nonVoter)
+		nodes := newTestCluster(t).newNodes(3)
+		departing := nodes[2]
+		departing.editConfig(nonVoter)
 		startAll(nodes...)
-
 		leader := waitLeader(t, nodes)
-		departing := nodesExcept(nodes[:3], leader)[0].cluster.ID()
 
-		h.replicas.mu.Lock()
-		h.replicas.keeper = lagging.cluster.ID()
-		h.replicas.mu.Unlock()
+		release := departing.hangLog()
+		defer release()
 
-		release := lagging.hangLog()
-		err := leader.cluster.Remove(t.Context(), departing, false)
-		release()
-		if !errors.Is(err, health.ErrLastReplica) {
-			t.Fatalf("a removal that leaves the last replica on a lagging node = %v, want ErrLastReplica", err)
+		done := make(chan error, 1)
+		go func() { done <- leader.cluster.Remove(t.Context(), departing.cluster.ID(), false) }()
+
+		time.Sleep(applyTimeout / 2)
+		if _, isMember := leader.cluster.raft.Server(departing.cluster.ID()); !isMember {
+			t.Error("the node was removed before it could apply its drain mark, want the removal to wait")
 		}
 
-		eventually(t, func() error { return leader.cluster.Remove(t.Context(), departing, false) })
+		if err := <-done; err != nil {
+			t.Errorf("removing a node that never applies its drain mark = %v, want success in the end", err)
+		}
 	})
 }

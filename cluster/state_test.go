@@ -442,9 +442,6 @@ type fakeReplicas struct {
 	mu   sync.Mutex
 	only map[model.NodeID][]digest.Digest
 
-	// keeper, if set, has the only other replica of a blob on the departing node.
-	keeper model.NodeID
-
 	leaving bool
 	// late is how many more times SetLeaving simulates a blob that arrives just as the node begins to leave.
 	late int
@@ -460,10 +457,6 @@ func (g *fakeReplicas) Stranded(_ context.Context, departure placement.Departure
 
 	if departure.Successor != nil {
 		return placement.Stranded{Blobs: len(g.only)}, nil
-	}
-
-	if g.keeper != "" && !slices.Contains(departure.Remaining, g.keeper) {
-		return placement.Stranded{Blobs: 1}, nil
 	}
 
 	only := g.only[departure.Departing[0]]

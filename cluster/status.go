@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -286,8 +285,8 @@ func (m *membership) askMembers(parent context.Context) health.Status {
 	return status
 }
 
-// catchUpTimeout is how long a member may take to apply what another node has applied, and still count toward a
-// majority or as the holder of a last replica.
+// catchUpTimeout is how long a voter may take to apply what another node has applied, and still count toward a
+// majority.
 const catchUpTimeout = 2 * time.Second
 
 // markStuckVoters finds the voters that respond, but don't accept new entries. The size of a voter's lag can't tell,
@@ -305,19 +304,6 @@ func (n *node) markStuckVoters(ctx context.Context, status *health.Status) {
 
 		nodes[i].Stuck = n.waitAppliedOn(ctx, member.ID, newest) != nil
 	})
-}
-
-// upToDateAmong returns those of the members that apply everything that this node has within catchUpTimeout.
-func (n *node) upToDateAmong(ctx context.Context, members []model.NodeID) []model.NodeID {
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
-	defer cancel()
-
-	index := n.state.AppliedIndex()
-	upToDate := peerrpc.AskAll(ctx, members, func(id model.NodeID) (struct{}, error) {
-		return struct{}{}, n.waitAppliedOn(ctx, id, index)
-	})
-
-	return slices.Sorted(maps.Keys(upToDate))
 }
 
 // waitAppliedOn waits until a member, which may be this node, has applied the log entry at index.
