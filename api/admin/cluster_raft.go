@@ -207,6 +207,13 @@ func findNode(members []health.Member, nameOrID string) (model.NodeID, error) {
 		if member.Name == nameOrID || (member.Name == "" && isBeingReplaced) {
 			matches = append(matches, member.ID)
 		}
+
+		// The new node takes the address before it becomes a member, and an election can come in between.
+		successor, isReplaced := health.Successor(member.ID, member.Cluster)
+		hasJoined := slices.ContainsFunc(members, func(m health.Member) bool { return m.ID == successor })
+		if member.Name == nameOrID && isReplaced && !hasJoined {
+			matches = append(matches, successor)
+		}
 	}
 
 	switch len(matches) {

@@ -17,9 +17,11 @@ func TestNameOfAReplacedNodeIsAmbiguous(t *testing.T) {
 		{Node: model.Node{ID: "new", Cluster: "10.0.0.2:7000"}}, // Its name isn't known yet.
 	}
 
-	id, err := findNode(members, "n2")
-	if err == nil || !strings.Contains(err.Error(), "use one of the IDs [dead new]") {
-		t.Errorf("findNode(n2) = %q, %v, want an error that lists the IDs of both members", id, err)
+	for situation, known := range map[string][]health.Member{"after": members, "before": members[:2]} {
+		id, err := findNode(known, "n2")
+		if err == nil || !strings.Contains(err.Error(), "use one of the IDs [dead new]") {
+			t.Errorf("findNode(n2) %s the new node has joined = %q, %v, want an error that lists both IDs", situation, id, err)
+		}
 	}
 
 	for nameOrID, want := range map[string]model.NodeID{"n1": "healthy", "dead": "dead", "new": "new"} {

@@ -20,19 +20,20 @@ func ReplacedBy(id model.NodeID) string { return replacedPrefix + string(id) + r
 // IsReplaced reports whether an address is a result of ReplacedBy.
 func IsReplaced(address string) bool { return strings.HasPrefix(address, replacedPrefix) }
 
-// successor returns the ID of the new node that has taken over m's address, or false if m isn't being replaced. A
-// placeholder with m's own ID doesn't count: it only means that an existing member has moved to m's address.
-func (m Observation) successor() (id model.NodeID, replaced bool) {
-	name, isPlaceholder := strings.CutPrefix(m.Address, replacedPrefix)
+// Successor returns the ID of the new node that has taken over a member's address, or false if the member isn't being
+// replaced. A placeholder with the member's own ID doesn't count: it only means that an existing member has moved to
+// that address.
+func Successor(member model.NodeID, address string) (id model.NodeID, replaced bool) {
+	name, isPlaceholder := strings.CutPrefix(address, replacedPrefix)
 	id = model.NodeID(strings.TrimSuffix(name, replacedSuffix))
 
-	return id, isPlaceholder && id != m.ID
+	return id, isPlaceholder && id != member
 }
 
 // replaces reports whether m has taken the place of the member old. The ID in the placeholder isn't enough to tell: a
 // node that restarts while it joins comes back with another ID, but at the same address.
 func (m Observation) replaces(old Observation) bool {
-	id, replaced := old.successor()
+	id, replaced := Successor(old.ID, old.Address)
 	return replaced && (m.ID == id || m.Address == old.LastAddress)
 }
 
@@ -40,7 +41,7 @@ func (m Observation) replaces(old Observation) bool {
 func canRetire(members []Observation, dead Observation) bool {
 	// A member without a record is left over from an interrupted join. It never served clients, so nothing has to take
 	// over from it.
-	if _, replaced := dead.successor(); replaced && !dead.Recorded {
+	if _, replaced := Successor(dead.ID, dead.Address); replaced && !dead.Recorded {
 		return true
 	}
 
