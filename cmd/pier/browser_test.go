@@ -38,7 +38,7 @@ func startNodeWithOIDCProvider(t *testing.T) (server string, provider *oidc.Serv
 
 	var out bytes.Buffer
 	if run(t.Context(), []string{
-		"provider", "add", "oidc", "corp", "--data-dir", dataDir, "--issuer", provider.Issuer(),
+		"access", "provider", "add", "oidc", "corp", "--data-dir", dataDir, "--issuer", provider.Issuer(),
 		"--client-id", provider.ClientID, "--client-secret-file", secret,
 		"--scope", "profile", "--scope", "groups", "--all-groups",
 	}, &out, &out) != 0 {
@@ -93,7 +93,7 @@ func startLogin(t *testing.T, ctx context.Context, args ...string) (address stri
 	var out bytes.Buffer
 	code := make(chan int, 1)
 	go func() {
-		code <- run(ctx, append([]string{"login", "--oidc"}, args...), &out, says)
+		code <- run(ctx, append([]string{"auth", "login", "--oidc"}, args...), &out, says)
 		_ = says.Close()
 	}()
 
@@ -209,7 +209,7 @@ func TestBrowserLoginOpensOnlyWebPages(t *testing.T) {
 		}))
 		t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 		var out bytes.Buffer
-		if code := run(t.Context(), []string{"login", "--server", server.URL, "--oidc"}, &out, &out); code != 1 ||
+		if code := run(t.Context(), []string{"auth", "login", "--server", server.URL, "--oidc"}, &out, &out); code != 1 ||
 			!strings.Contains(out.String(), "no valid URL") {
 			t.Errorf("with the login page %q, pier exited with %d and printed %s, want 1 and an invalid URL error",
 				page, code, out.String())
@@ -246,11 +246,11 @@ func TestFailedBrowserLoginReportsItsCause(t *testing.T) {
 
 	var out bytes.Buffer
 	for want, args := range map[string][]string{
-		"no OpenID provider": {"login", "--server", server, "--oidc", "none"},
-		"add --oidc":         {"login", "--server", server, "corp"},
+		"no OpenID provider": {"auth", "login", "--server", server, "--oidc", "none"},
+		"add --oidc":         {"auth", "login", "--server", server, "corp"},
 		"not logged in":      {"auth", "token", "print", "--server", server},
-		"unencrypted":        {"login", "--server", "http://registry.example", "--oidc"},
-		"wrong arguments":    {"login", "--server", server, "--oidc", "a", "b"},
+		"unencrypted":        {"auth", "login", "--server", "http://registry.example", "--oidc"},
+		"wrong arguments":    {"auth", "login", "--server", server, "--oidc", "a", "b"},
 	} {
 		out.Reset()
 		if code := run(t.Context(), args, &out, &out); code == 0 || !strings.Contains(out.String(), want) {

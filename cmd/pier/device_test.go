@@ -60,7 +60,7 @@ func TestSSHLoginUsesDeviceFlow(t *testing.T) {
 
 	for _, want := range []string{`access_denied: not for ***\n`, "another application", "as carol"} {
 		var out bytes.Buffer
-		run(t.Context(), []string{"login", server, "--oidc"}, &out, &out)
+		run(t.Context(), []string{"auth", "login", server, "--oidc"}, &out, &out)
 		if got := out.String(); !strings.Contains(got, "ABCD") || !strings.Contains(got, want) {
 			t.Errorf("the login printed %q, want the user code and %q", got, want)
 		}

@@ -28,7 +28,7 @@ func TestControlCharactersAreRemoved(t *testing.T) {
 	}))
 	defer server.Close()
 
-	for _, args := range [][]string{{"cluster", "status"}, {"cluster", "status", "-o", "json"}, {"audit"},
+	for _, args := range [][]string{{"cluster", "status"}, {"cluster", "status", "-o", "json"}, {"audit", "ls"},
 		{"access", "ls"}, {"doctor"}} {
 		var out bytes.Buffer
 		run(t.Context(), append(args, "--server", server.URL), &out, &out)

@@ -218,8 +218,8 @@ func TestAuditPrintsAllLines(t *testing.T) {
 	}))
 	defer server.Close()
 	var out, warned strings.Builder
-	if code := run(t.Context(), []string{"audit", "--server", server.URL, "-o", "json"}, &out, &warned); code != 0 ||
-		strings.Count(out.String(), "\n") != 2 {
+	code := run(t.Context(), []string{"audit", "ls", "--server", server.URL, "-o", "json"}, &out, &warned)
+	if code != 0 || strings.Count(out.String(), "\n") != 2 {
 		t.Errorf("pier audit ls exited with %d and printed %s, want 0 and two lines", code, out.String())
 	}
 	if !strings.Contains(warned.String(), "no answer from b, c;") {

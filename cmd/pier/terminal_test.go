@@ -75,7 +75,8 @@ func listsFit(ts *testscript.TestScript, _ bool, _ []string) {
 	}
 
 	for _, line := range []string{
-		"audit", "events", "find --severity low", "find lib", "tag history example-shop/web:latest", "gc", "scrub",
+		"audit ls", "audit events", "scan find --severity low", "scan find lib", "image history example-shop/web:latest",
+		"storage gc", "storage scrub",
 		"webhook deliveries example-deploy", "policy explain example-payments/api", "cluster secret status",
 		"policy test example-shop/**",
 	} {
@@ -158,7 +159,7 @@ func TestQuietIgnoresTheDefaultLimit(t *testing.T) {
 	}
 	respondWith(t, page)
 
-	if shown, err := runInTerminal("tag", "ls", "app", "-q"); strings.Count(shown, "app:") != 60 {
+	if shown, err := runInTerminal("image", "ls", "app", "-q"); strings.Count(shown, "app:") != 60 {
 		t.Errorf("pier image ls -q printed %q, %v, want all 60 tags", shown, err)
 	}
 }

@@ -64,7 +64,7 @@ func measureStateCheck(ctx context.Context, t *trial) error {
 	if !t.lacksCommand(ctx, "cluster", "finalize") {
 		steps = append(steps, l.phase("finalization", pier(t.node, "cluster", "finalize")))
 	}
-	steps = append(steps, l.phase("state check", pier(t.node, "scrub", "--now"), t.awaitStateChecks))
+	steps = append(steps, l.phase("state check", pier(t.node, "storage", "scrub", "--now"), t.awaitStateChecks))
 
 	err := sequence(steps...)(ctx)
 	return errors.Join(err, l.firstFailure)

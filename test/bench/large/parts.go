@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -90,7 +91,7 @@ func measureServing(ctx context.Context, t *trial) error {
 		repeat("push an image", func(int) error { return images.next().send(ctx, c) }),
 		t.settle,
 		t.command("repo ls", "repo", "ls"),
-		t.command("tag ls", "tag", "ls", largeRepo),
+		t.command("image ls", "image", "ls", largeRepo),
 	)(ctx)
 }
 
@@ -101,9 +102,9 @@ func measureChanges(ctx context.Context, t *trial) error {
 	}
 
 	return sequence(
-		t.command("delete one tag", "rm", "--yes", largeRepo+":"+tags[0]),
+		t.command("delete one tag", "image", "rm", "--yes", largeRepo+":"+tags[0]),
 		t.command("restore one tag", "trash", "restore", largeRepo+":"+tags[0]),
-		t.command("purge one image", "rm", "--yes", "--purge", largeRepo+":"+tags[1]),
+		t.command("purge one image", "image", "rm", "--yes", "--purge", largeRepo+":"+tags[1]),
 		t.measure("after the purge, until idle", t.node, t.settle),
 	)(ctx)
 }
@@ -123,7 +124,7 @@ func measureFsck(ctx context.Context, t *trial) error {
 	}
 
 	began := time.Now()
-	if err := t.commandAlone("fsck", "fsck")(ctx); err != nil {
+	if err := t.commandAlone("fsck", "storage", "fsck")(ctx); err != nil {
 		return err
 	}
 
@@ -145,7 +146,7 @@ func (t *trial) setRetention(ctx context.Context) error {
 // retention on demand deletes the same tags by name, so that the following rows are still comparable.
 func (t *trial) retentionCommand(ctx context.Context) (name string, args []string) {
 	if t.lacksCommand(ctx, "policy", "run") {
-		return "rm of 3/4 of the tags", []string{"rm", "--yes", "*/*:git-[0-9ab]*"}
+		return "rm of 3/4 of the tags", []string{"image", "rm", "--yes", "*/*:git-[0-9ab]*"}
 	}
 	return "retention of 3/4 of the tags", []string{"policy", "run", "--yes"}
 }
@@ -153,9 +154,10 @@ func (t *trial) retentionCommand(ctx context.Context) (name string, args []strin
 // measureCollection deletes three quarters of the images, and measures each step until their disk space is free.
 func measureCollection(ctx context.Context, t *trial) error {
 	twice := func(command string) step {
+		args := strings.Fields(command)
 		return sequence(
-			t.command(command+" with a full trash", command),
-			t.command(command+" with a full trash, again", command),
+			t.command(command+" with a full trash", args...),
+			t.command(command+" with a full trash, again", args...),
 		)
 	}
 
@@ -165,7 +167,7 @@ func measureCollection(ctx context.Context, t *trial) error {
 		t.setRetention,
 		t.job(name, args...),
 		t.stored("with a full trash"),
-		t.onNearlyFullDisk(sequence(twice("du"), twice("gc"), twice("doctor"))),
+		t.onNearlyFullDisk(sequence(twice("storage du"), twice("storage gc"), twice("doctor"))),
 		t.job("garbage collection", "trash", "empty", "--yes"),
 		t.stored("after garbage collection"),
 	}

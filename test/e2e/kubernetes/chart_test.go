@@ -70,7 +70,7 @@ func TestKubeletPullsAnImageFromTheRegistry(t *testing.T) {
 	must(t, c.push(image.NewBlob(v1.MediaTypeImageConfig, config), emptyArchive))
 
 	var ca struct{ Fingerprint string }
-	must(t, json.Unmarshal([]byte(r.pier("pier-0", "ca --output=json")), &ca))
+	must(t, json.Unmarshal([]byte(r.pier("pier-0", "cluster ca --output=json")), &ca))
 	r.kubectl("label", "namespace", r.namespace, "--overwrite", "pod-security.kubernetes.io/enforce=privileged")
 	r.create(fmt.Sprintf(installCA, r.machine, r.image, c.address, ca.Fingerprint))
 	r.await("pod/install-ca", "jsonpath={.status.phase}=Succeeded")
@@ -206,7 +206,7 @@ func TestRestoreRunbookRecoversTheRegistry(t *testing.T) {
 
 	must(t, r.apply("--values=testdata/restore.yaml"))
 	r.await("pod/pier-0", "jsonpath={.status.phase}=Running")
-	r.pier("pier-0", "restore /backup/pier --data-dir /data/pier")
+	r.pier("pier-0", "backup restore /backup/pier --data-dir /data/pier")
 	r.deploy(1)
 	r.deploy(3)
 

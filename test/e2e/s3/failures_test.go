@@ -151,7 +151,8 @@ func (s *site) crashDuringUpload() {
 func (s *site) refuseUsedPrefix() {
 	stranger := &site{ceph: s.ceph}
 	stranger.startNodes(1)
-	stranger.awaitOutput("pier backup restore "+s.url()+"/snapshots", "bucket", "set", s.url(), "--in-clear")
+	stranger.awaitOutput("pier backup restore "+s.url()+"/snapshots",
+		"storage", "bucket", "set", s.url(), "--in-clear")
 }
 
 func (s *site) rollBackDisk() {
@@ -162,7 +163,7 @@ func (s *site) rollBackDisk() {
 	s.restart(func(node *process.Node) error {
 		return errors.Join(os.RemoveAll(node.DataDir), os.Rename(saved, node.DataDir))
 	})
-	s.awaitOutput("paused", "bucket")
+	s.awaitOutput("paused", "storage", "bucket", "show")
 	s.pier("storage", "bucket", "resume", "--yes")
 }
 

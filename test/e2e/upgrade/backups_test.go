@@ -112,7 +112,7 @@ func saveBackup(t *testing.T, p program, archive string) {
 	createLevel4Records(t, n)
 	wantEveryKind(t, n)
 
-	backup, err := p.run(t.Context(), "", "backup", "-", "--data-dir", n.DataDir)
+	backup, err := p.run(t.Context(), "", "backup", "create", "-", "--data-dir", n.DataDir)
 	must(t, err)
 	must(t, os.WriteFile(idFile(archive), []byte(id+"\n"), 0o644))
 	must(t, os.WriteFile(archive, []byte(backup), 0o644))
@@ -136,7 +136,7 @@ func createLevel4Records(t *testing.T, n *process.Node) {
 	change(t, n, `policies: [{pattern: migrated/**,
   retention: [{tags: ["*", "!latest"], keep_last: 5, keep_aliases: true}]}]`, "apply -f -")
 	change(t, n, "another-secret",
-		"provider add oidc sso --replace --issuer https://127.0.0.1:1 --client-id pier --client-secret-file -")
+		"access provider add oidc sso --replace --issuer https://127.0.0.1:1 --client-id pier --client-secret-file -")
 }
 
 // restore verifies the backup in a directory or a bucket, and starts a single node from it.
@@ -146,7 +146,8 @@ func (p program) restore(t *testing.T, backup string, flags ...string) *process.
 	ctx, dir := t.Context(), t.TempDir()
 	_, err := p.run(ctx, "", append([]string{"backup", "verify", backup}, flags...)...)
 	must(t, err)
-	_, err = p.run(ctx, "", append([]string{"restore", backup, "--data-dir", filepath.Join(dir, "n1")}, flags...)...)
+	args := []string{"backup", "restore", backup, "--data-dir", filepath.Join(dir, "n1")}
+	_, err = p.run(ctx, "", append(args, flags...)...)
 	must(t, err)
 
 	return p.start(t, dir, 1).Nodes[0]

@@ -25,13 +25,13 @@ func TestUpgradeKeepsBucketRestorable(t *testing.T) {
 	nodes := previous.start(t, dir, 3).Nodes
 	first := nodes[0]
 	robot := login{"ci", configure(t, first, "http://127.0.0.1:1/hook")}
-	change(t, first, "", "bucket set --in-clear "+bucketURL)
+	change(t, first, "", "storage bucket set --in-clear "+bucketURL)
 
 	library := newPusher("library", robot.push)
 	r := &rollout{t: t, nodes: nodes, robot: robot, pushers: []*pusher{library}}
 	for _, n := range nodes {
 		r.step("upgrade "+n.Name, func() { r.replace(n, current) })
-		change(t, n, "", "bucket sync")
+		change(t, n, "", "storage bucket sync")
 	}
 	wantPendingUpgrade(t, first)
 
@@ -64,7 +64,7 @@ func serveBucket(t *testing.T) *fakes3.Gateway {
 func (p program) startWithWaitingUpload(t *testing.T) *process.Node {
 	gateway := serveBucket(t)
 	n := p.start(t, t.TempDir(), 1).Nodes[0]
-	change(t, n, "", "bucket set --in-clear "+bucketURL)
+	change(t, n, "", "storage bucket set --in-clear "+bucketURL)
 
 	gateway.Intercept("^PUT .*/blobs/", fakes3.Refuse(http.StatusForbidden, "AccessDenied"))
 	must(t, repeat(t.Context(), func(ctx context.Context) error { return login{}.pushNew(ctx, n, "app:waiting") }))

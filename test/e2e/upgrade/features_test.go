@@ -89,7 +89,7 @@ func (r *rollout) useNamespace(p program) {
 	owner.wantStatus(r.t, first, http.StatusForbidden,
 		`POST /api/v1/access/grant {"subject":"alice","right":"pull","pattern":"other/**"}`)
 
-	r.runAs(p, owner, "tag", "add", "team/app:running", "promoted")
+	r.runAs(p, owner, "image", "tag", "team/app:running", "promoted")
 	r.runAs(p, owner, "repo", "set", "team/app", "--description", "storefront")
 
 	change(r.t, first, "", "access limits --allow-host 127.0.0.1")
@@ -113,8 +113,8 @@ func (r *rollout) useScanner(p program, vendor *upstream.Registry) {
 	report := filepath.Join(r.t.TempDir(), "report.json")
 	must(r.t, os.WriteFile(report, []byte(scanReport), 0o600))
 
-	r.runAs(p, scanner, "scan", "team/app:running", "vendor.example.org/db:stable", "--exec", "cat "+report)
-	wantRecords(r.t, last, map[string]string{"find CVE-2099-1": "team/app vendor.example.org/db"})
+	r.runAs(p, scanner, "scan", "run", "team/app:running", "vendor.example.org/db:stable", "--exec", "cat "+report)
+	wantRecords(r.t, last, map[string]string{"scan find CVE-2099-1": "team/app vendor.example.org/db"})
 
 	if scanner.pushNew(r.t.Context(), first, "team/app:running") == nil {
 		r.t.Fatal("a robot with only the scan permission overwrote a tag, want the push refused")
@@ -123,17 +123,17 @@ func (r *rollout) useScanner(p program, vendor *upstream.Registry) {
 	// Check that a mirrored tag still follows its upstream after a scan report has been attached to its image.
 	moved := publishImage(vendor, "second")
 	change(r.t, first, "", "upstream sync vendor.example.org")
-	wantRecords(r.t, last, map[string]string{"tag ls vendor.example.org/db -o json": moved.String()})
+	wantRecords(r.t, last, map[string]string{"image ls vendor.example.org/db -o json": moved.String()})
 }
 
 // teamRecords lists the records that useNamespace creates, in the format of wantRecords.
 var teamRecords = map[string]string{
-	"access inventory":          "lead owner group:reviewers vendor.example.org",
-	"audit --user lead":         "group:reviewers",
-	"group show reviewers":      "alice",
-	"policy ls":                 "pr-*",
-	"repo ls -o json":           "storefront",
-	"tag ls team/app --limit 0": "promoted pr-2",
+	"access inventory":            "lead owner group:reviewers vendor.example.org",
+	"audit ls --user lead":        "group:reviewers",
+	"group show reviewers":        "alice",
+	"policy ls":                   "pr-*",
+	"repo ls -o json":             "storefront",
+	"image ls team/app --limit 0": "promoted pr-2",
 }
 
 // addRobot creates a robot with one grant, and returns its credentials. It gets the secret by rotating it, because a
@@ -169,7 +169,7 @@ func wantPullsOfAllNodes(t *testing.T, n *process.Node) {
 // after the upgrade to the current version.
 func usePreviousFeatures(t *testing.T, n *process.Node) {
 	change(t, n, "", "policy set pending/** --scanned-tags release-* --fail-on high")
-	change(t, n, "", "allowlist add CVE-2026-5678 pending/** --reason unused --expires 90d")
+	change(t, n, "", "scan allowlist add CVE-2026-5678 pending/** --reason unused --expires 90d")
 	change(t, n, "", "access limits --robot-lifetime 365d")
 	wantRecords(t, n, map[string]string{"cluster status": "agreed"})
 }

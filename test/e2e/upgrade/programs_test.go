@@ -112,7 +112,7 @@ func (p program) run(ctx context.Context, token string, args ...string) (string,
 	cmd := exec.CommandContext(ctx, p.path, args...)
 	cmd.Env = []string{"HOME=" + filepath.Dir(p.path), "TMPDIR=" + filepath.Dir(p.path), "PIER_TOKEN=" + token}
 
-	// Pass on PATH, which `pier scan --exec` needs to find a shell, and the S3 variables, which `pier restore` needs.
+	// Pass on PATH, which `pier scan run --exec` needs to find a shell, and the S3 variables, which a restore needs.
 	for _, name := range []string{"PATH", "AWS_ENDPOINT_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"} {
 		cmd.Env = append(cmd.Env, name+"="+os.Getenv(name))
 	}

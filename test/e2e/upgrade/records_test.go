@@ -34,25 +34,26 @@ func createRecords(t *testing.T, n *process.Node, robot login) {
 	for _, tag := range []string{"running", "discarded"} {
 		must(t, repeat(t.Context(), func(ctx context.Context) error { return robot.push(ctx, n, tag, img) }))
 	}
-	change(t, n, "", "rm team/app:discarded --yes")
-	change(t, n, "registry.example.org/team/app:running", "in-use set --name production --host registry.example.org")
+	change(t, n, "", "image rm team/app:discarded --yes")
+	change(t, n, "registry.example.org/team/app:running",
+		"image in-use set --name production --host registry.example.org")
 
 	key := filepath.Join(t.TempDir(), "cosign.pub")
 	must(t, os.WriteFile(key, []byte(cosign.NewKey().Public()), 0o600))
-	change(t, n, "", "signer add release --key "+key)
+	change(t, n, "", "policy signer add release --key "+key)
 
 	change(t, n, "", "webhook add chat http://127.0.0.1:1 --registry registry.example.org")
 	change(t, n, "", "webhook pause chat")
 
 	change(t, n, "", "policy set gated/** --scanned-tags release-* --fail-on critical")
-	change(t, n, "", "allowlist add CVE-2026-1234 gated/** --reason unused --expires 90d")
+	change(t, n, "", "scan allowlist add CVE-2026-1234 gated/** --reason unused --expires 90d")
 
 	createAccessRecords(t, n)
 	createUpstreamRecords(t, n)
 
 	change(t, n, "", "cluster secret rotate")
 	change(t, n, "", "cluster invite --ttl 1d")
-	change(t, n, "", "backup "+t.TempDir())
+	change(t, n, "", "backup create "+t.TempDir())
 }
 
 func createAccessRecords(t *testing.T, n *process.Node) {
@@ -60,7 +61,8 @@ func createAccessRecords(t *testing.T, n *process.Node) {
 
 	change(t, n, password, "user add former --password-stdin")
 	change(t, n, "", "user rm former")
-	change(t, n, password, "provider add oidc sso --issuer https://127.0.0.1:1 --client-id pier --client-secret-file -")
+	change(t, n, password,
+		"access provider add oidc sso --issuer https://127.0.0.1:1 --client-id pier --client-secret-file -")
 
 	attempt := 0
 	must(t, repeat(t.Context(), func(ctx context.Context) error {
@@ -116,8 +118,8 @@ func createUpstreamRecords(t *testing.T, n *process.Node) {
 		_, _ = n.Pier(t.Context(), "upstream", "sync", "hub.example.org") // the check below tells whether it worked
 		return checkOutput(t.Context(), n, "upstream ls hub.example.org", "base:stable")
 	})
-	change(t, n, "", "rm hub.example.org/tools:stable --yes")
-	change(t, n, "", "rm --purge --yes hub.example.org/leaked@"+leaked.String())
+	change(t, n, "", "image rm hub.example.org/tools:stable --yes")
+	change(t, n, "", "image rm --purge --yes hub.example.org/leaked@"+leaked.String())
 }
 
 // change retries a pier command until it succeeds. On a retry, an error that the record already exists or is gone
@@ -154,13 +156,13 @@ var (
 
 	// lastingRecords lists the records from createRecords that never expire, so that even an old backup restores them.
 	lastingRecords = map[string]string{
-		"in-use ls production":        "team/app running",
-		"provider ls":                 "sso 127.0.0.1:1",
-		"robot trust ls":              "jobs repository=team/app",
-		"signer ls":                   "release",
-		"tag ls hub.example.org/base": "stable",
-		"upstream ls hub.example.org": "365d GiB tools",
-		"webhook ls":                  "chat paused",
+		"image in-use ls production":    "team/app running",
+		"access provider ls":            "sso 127.0.0.1:1",
+		"robot trust ls":                "jobs repository=team/app",
+		"policy signer ls":              "release",
+		"image ls hub.example.org/base": "stable",
+		"upstream ls hub.example.org":   "365d GiB tools",
+		"webhook ls":                    "chat paused",
 	}
 
 	// gateRecords lists the release gate's policy, which backups contain from version 0.3.0 on.
@@ -168,10 +170,10 @@ var (
 
 	// expiringRecords lists the records from createRecords that expire, or that belong to one particular cluster.
 	expiringRecords = map[string]string{
-		"allowlist ls":                "CVE-2026-1234",
+		"scan allowlist ls":           "CVE-2026-1234",
 		"cluster invite ls -o json":   "expires",
 		"cluster secret status":       "until",
-		"token ls --all":              "alice laptop",
+		"auth token ls --all":         "alice laptop",
 		"trash ls":                    "team/app:discarded tools:stable",
 		"upstream ls hub.example.org": "base:stable",
 	}

@@ -83,7 +83,7 @@ func teamCommands(t *testing.T) []string {
 		"access grant olga owner team/**",
 		"robot add lead --grant owner:team/**",
 		"robot add team-ci --namespace team --grant push:team/**",
-		"signer add qa --namespace team --key " + key,
+		"policy signer add qa --namespace team --key " + key,
 		"webhook add team-deploy http://127.0.0.1:1 --namespace team --registry registry.example.org",
 		"policy set team/** --namespace team --immutable stable",
 		"policy set ci/reviews --tags pr-* --keep-last 1",
@@ -298,7 +298,7 @@ func TestUpgradeKeepsPatternsThatAreNowRefusedAsTooExpensive(t *testing.T) {
 	wantCostlyEntries(t, n)
 
 	wantLockedOut(t, n, old)
-	wantRecords(t, n, configuredRecords, map[string]string{"tag ls team/app": "v1"})
+	wantRecords(t, n, configuredRecords, map[string]string{"image ls team/app": "v1"})
 	wantNoAlarm(t, n)
 }
 

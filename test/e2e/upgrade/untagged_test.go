@@ -41,7 +41,7 @@ func createUntaggedImages(t *testing.T, n *process.Node, robot login) untaggedIm
 
 	u := untaggedImages{t: t, robot: robot, replaced: push("latest"), deleted: push("mistake")}
 	push("latest")
-	change(t, n, "", "tag rm "+untaggedRepo+":mistake")
+	change(t, n, "", "image rm "+untaggedRepo+":mistake")
 
 	u.wantScheduled(n)
 	return u

@@ -73,7 +73,7 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	wantPendingUpgrade(t, b)
 
 	backup := t.TempDir()
-	r.step("make a backup", func() { change(t, b, "", "backup "+backup) })
+	r.step("make a backup", func() { change(t, b, "", "backup create "+backup) })
 	r.step("finalize the upgrade", func() { change(t, c, "", "cluster finalize") })
 	wantNothingToFinalize(t, a)
 	r.step("collect garbage", func() { untagged.wantKept(nodes) })
@@ -263,7 +263,8 @@ func (r *rollout) useCommands(p program, n *process.Node) {
 
 	image := fmt.Sprintf("preview/app:%d", len(r.granted))
 	must(r.t, repeat(r.t.Context(), func(ctx context.Context) error { return r.robot.pushNew(ctx, n, image) }))
-	if preview := run("rm", "--purge", "--dry-run", image); !strings.Contains(preview, "1 image would be removed") {
+	preview := run("image", "rm", "--purge", "--dry-run", image)
+	if !strings.Contains(preview, "1 image would be removed") {
 		r.t.Fatalf("the %s version's preview of a purge at %s doesn't say that 1 image would be removed:\n%s",
 			p.version, n.Name, preview)
 	}

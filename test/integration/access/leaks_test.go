@@ -67,7 +67,7 @@ func TestSecretsDoNotLeakIntoLogsResponsesOrFiles(t *testing.T) {
 	} else {
 		// Run only the robot and provider commands, which print records that have secrets. Running every command would start
 		// some 700 processes.
-		for _, group := range []string{"robot", "provider"} {
+		for _, group := range []string{"robot", "access provider"} {
 			l.runSubcommands(group)
 		}
 	}
@@ -265,8 +265,8 @@ func (l *leakTest) exerciseUsersAndRobots() {
 	do("", nil, "access", "grant", "alice", "push", "team/**")
 	ca := filepath.Join(l.dir, "ca.crt")
 	l.must(os.WriteFile(ca, []byte(l.cluster.CA), 0o600))
-	do(alice, nil, "login", "--server", n.URL, "--user", "alice", "--ca", ca, "--password-stdin", "-o", "json")
-	_, err = l.pier(n, l.trackSecret("a wrong password", "wrong horse battery"), nil, "login", "--server", n.URL,
+	do(alice, nil, "auth", "login", "--server", n.URL, "--user", "alice", "--ca", ca, "--password-stdin", "-o", "json")
+	_, err = l.pier(n, l.trackSecret("a wrong password", "wrong horse battery"), nil, "auth", "login", "--server", n.URL,
 		"--user", "alice", "--ca", ca, "--password-stdin")
 	if err == nil {
 		l.Error("`pier auth login` succeeded with a wrong password, want an error")
@@ -278,7 +278,8 @@ func (l *leakTest) exerciseUsersAndRobots() {
 	l.keepToken(kept[n.URL].Token)
 	_, _ = l.pier(n, "", nil, "user", "ls", "--server", n.URL)
 	_, _ = l.pier(n, "", nil, "user", "ls", "--server", n.URL, "-o", "json")
-	do(robot.Secret, nil, "login", "--server", n.URL, "--user", "ci", "--ca", ca, "--password-stdin", "-o", "json")
+	do(robot.Secret, nil, "auth", "login", "--server", n.URL, "--user", "ci", "--ca", ca, "--password-stdin",
+		"-o", "json")
 
 	for _, n := range l.cluster.Nodes {
 		for name, secret := range map[string]string{"alice": alice, "ci": robot.Secret} {
@@ -422,14 +423,14 @@ func (l *leakTest) exerciseExternalLogins() {
 			"--client-secret-file", file("the client's secret", "client: secret+1")},
 	} {
 		if _, err := l.pier(n, "", nil,
-			slices.Concat([]string{"provider", "add"}, args, []string{"-o", "json"})...); err != nil {
+			slices.Concat([]string{"access", "provider", "add"}, args, []string{"-o", "json"})...); err != nil {
 			l.Errorf("`pier access provider add %s` failed: %v", args[0], err)
 		}
 	}
 
-	_, _ = l.pier(n, "", nil, "provider", "ls", "-o", "json")
+	_, _ = l.pier(n, "", nil, "access", "provider", "ls", "-o", "json")
 	_, _ = l.pier(n, l.trackSecret("a tested password", "tested: password"), nil,
-		"provider", "test", "corp", "--user", "jane", "--password-stdin")
+		"access", "provider", "test", "corp", "--user", "jane", "--password-stdin")
 	_, _ = l.pier(n, "", nil, "robot", "trust", "add", "ci", "--issuer", "https://127.0.0.1:1", "--audience", "pier",
 		"--any-job", "-o", "json")
 
@@ -531,7 +532,7 @@ func (l *leakTest) runSubcommands(below string) {
 		l.runSubcommands(words)
 
 		var may []string
-		if words == "token" {
+		if words == "auth token print" {
 			may = []string{"a token", "a token's signature"}
 		}
 

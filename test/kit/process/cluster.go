@@ -104,7 +104,7 @@ func (c *Cluster) start(ctx context.Context) error {
 // trust fetches the cluster's CA certificate from the first node, and makes it the only CA that c.client trusts.
 func (c *Cluster) trust(ctx context.Context) error {
 	err := Poll(ctx, func() (err error) {
-		c.CA, err = c.Nodes[0].Pier(ctx, "ca")
+		c.CA, err = c.Nodes[0].Pier(ctx, "cluster", "ca")
 		return err
 	})
 	if err != nil {

@@ -36,7 +36,7 @@ func TestRegistryHostNameStillWorksAfterNodeLoss(t *testing.T) {
 	first := virtualIPHolder(t)
 	setHostAddresses(t, first)
 	must(attempt("/", nil, "", "pier", append([]string{
-		"ca", "install", severalAddresses, virtualAddress, listOfNodes, "--fingerprint", fingerprint(t),
+		"setup", severalAddresses, virtualAddress, listOfNodes, "--fingerprint", fingerprint(t),
 	}, names()...)...))
 	docker, podman, ctr := newDocker(t, newKit(t)), newPodman(t, newKit(t)), newCtr(t, newKit(t))
 
