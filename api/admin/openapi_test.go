@@ -414,17 +414,8 @@ func (g *generator) structSchema(t reflect.Type, answer bool) object {
 			}
 
 			properties[f.Name] = property
-			names := []string{f.Name}
-			if f.OldName != "" {
-				old := g.schema(f.Go.Type, answer)
-				old["deprecated"] = true
-				old["x-go-name"] = "Deprecated" + f.Go.Name // Otherwise, oapi-codegen would give both fields one name.
-				properties[f.OldName] = withDescription(old, "Deprecated: use `"+f.Name+"`.")
-				names = append(names, f.OldName)
-			}
-
 			if f.Required || (answer && !f.Omitted) {
-				required = append(required, names...)
+				required = append(required, f.Name)
 				s["required"] = required
 			}
 		}

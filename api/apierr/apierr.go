@@ -111,8 +111,8 @@ type Entry struct {
 	Message string `json:"message"`
 	// Detail is an object that some errors have. Its field `rule` names the policy rule that has refused the request:
 	// `immutable`, `quota`, `signers` or `scanned-tags`. `awaits_scan` is true if the request may succeed after the next
-	// scan, and `awaitsScan` is its deprecated name. `setting` names a refused setting of an upstream or a webhook.
-	// `no_quorum` is true if the request has failed because the node reaches no majority of its cluster.
+	// scan. `setting` names a refused setting of an upstream or a webhook. `no_quorum` is true if the request has failed
+	// because the node reaches no majority of its cluster.
 	Detail any `json:"detail,omitempty"`
 }
 

@@ -207,7 +207,6 @@ func fromTyped(err error) *Error {
 		detail := map[string]any{"rule": "scanned-tags"}
 		if gate.AwaitsScan {
 			detail["awaits_scan"] = true
-			detail["awaitsScan"] = true
 		}
 		return &Error{Status: 403, Code: Denied, Message: err.Error(), Detail: detail}
 	}

@@ -318,7 +318,7 @@ func ReadError(resp *http.Response) *Error {
 		apiErr.Code = first.Code
 		apiErr.Message = first.Message
 		apiErr.Setting, _ = detail["setting"].(string)
-		apiErr.AwaitsScan = detail["awaits_scan"] == true || detail["awaitsScan"] == true
+		apiErr.AwaitsScan = detail["awaits_scan"] == true
 		apiErr.Rule, _ = detail["rule"].(string)
 		apiErr.NoQuorum = detail["no_quorum"] == true || (first.Code == "UNAVAILABLE" && namesQuorum(first.Message))
 	}

@@ -60,22 +60,6 @@ func TestRequestsThatWouldLoseInputAreRefused(t *testing.T) {
 	}
 }
 
-func TestRenamedFieldsAreSentAndReadInBothSpellings(t *testing.T) {
-	data, err := json.Marshal(ScanTargets{NotStored: 2, Targets: []ScanTarget{{OnlySBOM: true}}})
-	for _, want := range []string{`"not_stored":2`, `"notStored":2`, `"only_sbom":true`, `"onlySBOM":true`} {
-		if err != nil || !strings.Contains(string(data), want) {
-			t.Errorf("the encoded targets = %s, %v, want %s", data, err, want)
-		}
-	}
-
-	for _, response := range []string{`{"searched":{"noReport":3}}`, `{"searched":{"no_report":3}}`} {
-		var found Found
-		if err := json.Unmarshal([]byte(response), &found); err != nil || found.Searched.NoReport != 3 {
-			t.Errorf("%s was decoded as %+v, %v, want 3 images without a report", response, found, err)
-		}
-	}
-}
-
 // A request that DecodeRequest accepts means the same to encoding/json, apart from the additional spellings.
 func FuzzDecodeRequest(f *testing.F) {
 	f.Add(`{"provider":{"name":"a","ldap":{"urls":["ldaps://a"],"base":"dc=a","groups":{"map":{"a":"b"}}}}}`)

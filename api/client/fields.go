@@ -1,10 +1,7 @@
 package client
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
-	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -23,8 +20,6 @@ type Field struct {
 	Name string
 	// Alias is a second name that requests may use. It comes from the tag `alias`.
 	Alias string
-	// OldName is a deprecated name that responses also have. It comes from the tag `was`.
-	OldName string
 
 	// Owner is the struct that declares the field, and Go is the declaration. Go.Index starts at the outermost struct.
 	Owner reflect.Type
@@ -63,7 +58,6 @@ func FieldsOf(t reflect.Type) []Field {
 		fields = append(fields, Field{
 			Name:     cmp.Or(name, declared.Name),
 			Alias:    declared.Tag.Get("alias"),
-			OldName:  declared.Tag.Get("was"),
 			Owner:    t,
 			Go:       declared,
 			Omitted:  isOmitted,
@@ -76,50 +70,4 @@ func FieldsOf(t reflect.Type) []Field {
 	}
 
 	return fields
-}
-
-// marshalWithOldNames encodes a struct, and repeats each renamed field under its old name. The struct's type must not
-// have a MarshalJSON method.
-func marshalWithOldNames(value any) ([]byte, error) {
-	data, err := json.Marshal(value)
-	if err != nil {
-		return nil, err
-	}
-
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(data, &members); err != nil {
-		return nil, err
-	}
-
-	// The old names are appended, because encoding the map would change the order of the fields.
-	data = bytes.TrimSuffix(data, []byte("}"))
-	for _, field := range FieldsOf(reflect.TypeOf(value)) {
-		if member, exists := members[field.Name]; exists && field.OldName != "" {
-			data = fmt.Appendf(data, ",%q:%s", field.OldName, member)
-		}
-	}
-	return append(data, '}'), nil
-}
-
-// unmarshalWithOldNames decodes a response from a node that may know only the old names of some fields. target points
-// at a struct whose type has no UnmarshalJSON method.
-func unmarshalWithOldNames(data []byte, target any) error {
-	var members map[string]json.RawMessage
-	if err := json.Unmarshal(data, &members); err != nil {
-		return err
-	}
-
-	value := reflect.ValueOf(target).Elem()
-	for _, field := range FieldsOf(value.Type()) {
-		member, exists := members[field.OldName]
-		if !exists || field.OldName == "" {
-			continue
-		}
-
-		if err := json.Unmarshal(member, value.FieldByIndex(field.Go.Index).Addr().Interface()); err != nil {
-			return err
-		}
-	}
-
-	return json.Unmarshal(data, target)
 }

@@ -33,7 +33,7 @@ type Found struct {
 	// all versions of those packages.
 	Names []string `json:"names,omitempty"`
 	// AliasesPending is true if the node is still reading reports, so that a later search may know more aliases.
-	AliasesPending bool `json:"aliases_pending,omitempty" was:"aliasesPending"`
+	AliasesPending bool `json:"aliases_pending,omitempty"`
 	// Searched counts the images that this page covers.
 	Searched Searched `json:"searched"`
 	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
@@ -45,26 +45,26 @@ type Searched struct {
 	// Images is the number of images that were examined.
 	Images int `json:"images"`
 	// NotScanned is the number of images that lack a successful vulnerability scan of a platform.
-	NotScanned int `json:"not_scanned" was:"notScanned"`
+	NotScanned int `json:"not_scanned"`
 	// NoReport is the number of images that have neither a scan report nor an SBOM.
-	NoReport int `json:"no_report" was:"noReport"`
+	NoReport int `json:"no_report"`
 	// Unreadable is the number of images whose scan report or SBOM is malformed, too large or currently unavailable.
 	Unreadable int `json:"unreadable"`
 	// Cut is the number of images whose results were truncated to the first 100 matches, or 10,000 with `complete`.
 	Cut int `json:"cut"`
 	// ScanFailed is the number of images whose latest scan has failed. Their earlier reports were searched.
-	ScanFailed int `json:"scan_failed,omitempty" was:"scanFailed"`
+	ScanFailed int `json:"scan_failed,omitempty"`
 	// UnreadableReports is the number of reports that are malformed, too large, unavailable or in an unknown format.
-	UnreadableReports int `json:"unreadable_reports,omitempty" was:"unreadableReports"`
+	UnreadableReports int `json:"unreadable_reports,omitempty"`
 	// OmittedReports is the least number of reports that were left out because an image has too many.
-	OmittedReports int `json:"omitted_reports,omitempty" was:"omittedReports"`
+	OmittedReports int `json:"omitted_reports,omitempty"`
 	// Unknown is the number of images that the search couldn't fully answer for, for any reason.
 	Unknown int `json:"unknown"`
 	// Weak is the number of images whose scan is out of date, or whose scanner couldn't assess them.
 	Weak int `json:"weak,omitempty"`
 	// NoPackageList is the number of images that lack a list of packages, such as an SBOM, for a platform. It is set
 	// only in a search for a package.
-	NoPackageList int `json:"no_package_list,omitempty" was:"noPackageList"`
+	NoPackageList int `json:"no_package_list,omitempty"`
 }
 
 // Match is a package that a search found in an image.

@@ -67,7 +67,7 @@ type ImageFindings struct {
 	// Reasons says why the image may have further vulnerabilities, for example `scan is out of date`.
 	Reasons []string `json:"reasons,omitempty"`
 	// Ignored is the number of VEX statements that name a finding, but are about another product or don't count.
-	Ignored int `json:"ignored_statements,omitempty" was:"ignoredStatements"`
+	Ignored int `json:"ignored_statements,omitempty"`
 	// Scanned is true after a successful vulnerability scan. Otherwise, empty counts don't mean that the image is clean.
 	Scanned bool `json:"scanned"`
 	// Counts lists the severities that have findings, the most severe first. Dismissed findings aren't counted.

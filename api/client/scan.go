@@ -43,7 +43,7 @@ type ScanTargets struct {
 	// Targets lists the images. It can be empty even if more pages follow.
 	Targets []ScanTarget `json:"targets"`
 	// NotStored counts the images that were left out because the registry has their manifests, but not all their layers.
-	NotStored int `json:"not_stored" was:"notStored"`
+	NotStored int `json:"not_stored"`
 	// Now is the node's time, from which to compute the age of a result.
 	Now time.Time `json:"now"`
 	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
@@ -57,7 +57,7 @@ type ScanTarget struct {
 	// Digest identifies the manifest to scan, which is never an index. Results are attached to this manifest.
 	Digest string `json:"digest"`
 	// MediaType is the media type of the manifest.
-	MediaType string `json:"media_type" was:"mediaType"`
+	MediaType string `json:"media_type"`
 	// Size is the size of the manifest itself, in bytes.
 	Size int64 `json:"size"`
 	// Tags lists up to ten tags that lead to the image, directly or through an index. It may be empty.
@@ -68,9 +68,9 @@ type ScanTarget struct {
 	// Platform is set if the image is one platform of a multi-platform image, such as `linux/amd64`.
 	Platform string `json:"platform,omitempty"`
 	// InUse is true if an in-use list names the image, or an index that contains it.
-	InUse bool `json:"in_use,omitempty" was:"inUse"`
+	InUse bool `json:"in_use,omitempty"`
 	// OnlySBOM is true if the image's layers have been evicted, so that only its SBOM can be scanned.
-	OnlySBOM bool `json:"only_sbom,omitempty" was:"onlySBOM"`
+	OnlySBOM bool `json:"only_sbom,omitempty"`
 	// Expiring is true if the report has reached half of the age that a policy allows, and should be renewed.
 	Expiring bool `json:"expiring,omitempty"`
 	// SBOM is the SBOM that the caller has last attached with this tool.
@@ -88,7 +88,7 @@ type ScanAttachment struct {
 	// Blob is the digest of the document.
 	Blob string `json:"blob"`
 	// MediaType is the media type of the document.
-	MediaType string `json:"media_type" was:"mediaType"`
+	MediaType string `json:"media_type"`
 	// Pushed is when the attachment was pushed.
 	Pushed time.Time `json:"pushed"`
 	// Annotations holds the annotations of the attachment, such as `pier.scan.error`.

@@ -34,7 +34,7 @@ type ScanCounts struct {
 	// Reasons says why the image may have further vulnerabilities, for example `scan is out of date`.
 	Reasons []string `json:"reasons,omitempty"`
 	// Ignored is the number of VEX statements that name a finding, but are about another product or don't count.
-	Ignored int `json:"ignored_statements,omitempty" was:"ignoredStatements"`
+	Ignored int `json:"ignored_statements,omitempty"`
 	// Critical is the number of critical findings.
 	Critical int `json:"critical"`
 	// High is the number of findings of high severity.

@@ -50,8 +50,7 @@ var (
 		"pier cluster acme":    "renew",
 		"pier backup":          "restore verify",
 		"pier storage bucket":  "pause set sync",
-		"pier cluster ca":      "install",
-		"pier cluster":         "compact drain ok-to-stop set status transfer undrain",
+		"pier cluster":         "ca compact drain ok-to-stop set status transfer undrain",
 		"pier cluster invite":  "add rm",
 		"pier cluster secret":  "status",
 		"pier group":           "add rm",
@@ -66,7 +65,7 @@ var (
 		"pier auth token":      "add print",
 		"pier trash":           "restore",
 		"pier upstream":        "accept add sync test unblock",
-		"pier user":            "add disable enable groups import",
+		"pier user":            "add disable enable import",
 		"pier webhook":         "add deliveries pause replay resume set test",
 	}
 

@@ -81,7 +81,7 @@ func checkVerbConventions(t *testing.T, noun *cobra.Command) {
 	for verb, aliases := range cli.VerbAliases {
 		for _, alias := range aliases {
 			if noun.Name() == "backup" && verb == "add" {
-				continue // Each name of a verb is one that version 0.3.0 accepted as a directory.
+				continue // The verb add would need its companion rm, but only --keep removes backups.
 			}
 			if cli.Subcommand(noun, alias) != cli.Subcommand(noun, verb) {
 				t.Errorf("the verb %s and its alias %s resolve differently, want one command; use the standard "+
@@ -91,7 +91,8 @@ func checkVerbConventions(t *testing.T, noun *cobra.Command) {
 	}
 
 	for verb, companion := range map[string]string{"add": "rm", "rm": "ls", "ls": "show"} {
-		if cli.Subcommand(noun, verb) != nil && cli.Subcommand(noun, companion) == nil {
+		_, isRemoved := cli.RemovedVerbs[noun.CommandPath()+" "+companion]
+		if cli.Subcommand(noun, verb) != nil && cli.Subcommand(noun, companion) == nil && !isRemoved {
 			t.Errorf("the command has the subcommand %s but not %s, want both", verb, companion)
 		}
 	}
@@ -131,8 +132,8 @@ func checkFlagConventions(t *testing.T, cmd *cobra.Command, flag *pflag.Flag) {
 
 func TestConventionTablesNameCommands(t *testing.T) {
 	paths := slices.Concat(cli.InputCheckers, cli.OfflineCommands)
-	for path, replacement := range cli.Unlisted {
-		paths = append(paths, path, replacement)
+	for _, replacement := range cli.RemovedVerbs {
+		paths = append(paths, replacement)
 	}
 	for path := range cli.StandardVerbs {
 		paths = append(paths, path)
@@ -152,26 +153,27 @@ func TestConventionTablesNameCommands(t *testing.T) {
 
 func TestMistypedCommandsGetSuggestions(t *testing.T) {
 	for line, want := range map[string]string{
-		"cache":                          "did you mean upstream?",
-		"mirrors add --url x":            "did you mean upstream?",
-		"users":                          "did you mean user?",
-		"tokens":                         "did you mean auth token?",
-		"logn":                           "did you mean auth login?",
-		"uesr":                           "did you mean user?",
-		"list robots":                    "did you mean robot list?",
-		"trash delete":                   "did you mean trash empty?",
-		"token set":                      "use one of add, ls, print, rm",
-		"policy define ci --keep-last 3": `unknown command "define"`,
-		"du --repo team":                 "unknown flag: --repo (see --help)",
-		"undo":                           "did you mean trash restore or image rollback?",
-		"repo restore app":               "did you mean trash restore?",
-		"rm app --tags pr-1":             "as in REPOSITORY:TAG",
-		"trash restore app --tags pr-1":  "as in REPOSITORY:TAG",
-		"policy set ci --older-than 3d":  "did you mean --keep-used?",
-		"du --json":                      "did you mean --output?",
-		"rm --dry":                       "did you mean --dry-run?",
-		"login -p secret":                "did you mean --password-stdin?",
-		"events --since 1h --after 3":    "[after since] were all set",
+		"cache":                             "did you mean upstream?",
+		"mirrors add --url x":               "did you mean upstream?",
+		"users":                             "did you mean user?",
+		"tokens":                            "did you mean auth token?",
+		"logn":                              "did you mean auth login?",
+		"uesr":                              "did you mean user?",
+		"list robots":                       "did you mean robot list?",
+		"trash delete":                      "did you mean trash empty?",
+		"auth token set":                    "use one of add, ls, print, rm",
+		"policy define ci --keep-last 3":    `unknown command "define"`,
+		"storage du --repo team":            "unknown flag: --repo (see --help)",
+		"backup status":                     "use one of create, ls, restore, verify",
+		"undo":                              "did you mean trash restore or image rollback?",
+		"repo restore app":                  "did you mean trash restore?",
+		"image rm app --tags pr-1":          "as in REPOSITORY:TAG",
+		"trash restore app --tags pr-1":     "as in REPOSITORY:TAG",
+		"policy set ci --older-than 3d":     "did you mean --keep-used?",
+		"storage du --json":                 "did you mean --output?",
+		"image rm --dry":                    "did you mean --dry-run?",
+		"auth login -p secret":              "did you mean --password-stdin?",
+		"audit events --since 1h --after 3": "[after since] were all set",
 	} {
 		if code, _, stderr := runCommandLine(t, line); code != cli.ExitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("pier %s exits with %d and prints %q, want %q", line, code, stderr, want)

@@ -78,8 +78,8 @@ func TestDocumentedCommandsExist(t *testing.T) {
 			}
 
 			args := strings.Fields(span)[1:]
-			if filepath.Base(path) == "CHANGELOG.md" {
-				args = cli.ExpandAlias(root, args)
+			if filepath.Base(path) == "CHANGELOG.md" && cli.CheckSpelling(root, args) != nil {
+				continue // The entries of earlier releases keep their spellings.
 			}
 
 			cmd, rest, err := root.Find(args)

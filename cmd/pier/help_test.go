@@ -50,7 +50,6 @@ func TestEveryHelpPageFitsTheTerminalAndKeepsItsWords(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		page = deprecationWarning.ReplaceAllString(page, "")
 		for line := range strings.SplitSeq(page, "\n") {
 			if utf8.RuneCountInString(line) > terminalWidth {
 				t.Errorf("the help of `%s` has a line that is too long: %s", cmd.CommandPath(), line)

@@ -107,7 +107,6 @@ func TestIgnoredInputIsRefused(t *testing.T) {
 		"auth login --oidc --password-stdin":                                  "use no password",
 		"auth login --oidc --port 0":                                          "above 0",
 		"auth login -u ann --port 80":                                         "use --port with --oidc",
-		"cluster ca install a:1 -o json":                                      "prints no JSON",
 		"access provider test corp --user ann --lookup-only --password-stdin": "were all set",
 	} {
 		if code, _, stderr := runCommandLine(t, line); code != cli.ExitUsage || !strings.Contains(stderr, want) {

@@ -130,7 +130,6 @@ var dryRuns = map[string]string{
 // otherDryRuns gives the reason why json.txt can't check each of the remaining commands with --dry-run.
 var otherDryRuns = map[string]string{
 	"auth token rm":         "only a user who is logged in can add a token",
-	"cluster ca install":    "it prints no JSON",
 	"cluster finalize":      "it needs an upgrade",
 	"cluster recover":       "it needs a stopped node, so the script checks it last",
 	"image in-use set":      "it reads standard input",

@@ -69,11 +69,6 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 
-	if replacement := cli.Replacement(root, args); replacement != "" {
-		fmt.Fprintf(stderr, "warning: this form of the command is deprecated; use `%s`\n", replacement)
-	}
-	args = cli.ExpandAlias(root, args)
-
 	code, err := cli.ExitStatus(ctx, execute(ctx, root, args))
 	message := printError(stderr, err)
 	if cli.WantsJSON(root, args) {
@@ -100,6 +95,9 @@ func printError(stderr io.Writer, err error) (message string) {
 
 // execute runs the command that args name.
 func execute(ctx context.Context, root *cobra.Command, args []string) error {
+	if err := cli.CheckSpelling(root, args); err != nil {
+		return err
+	}
 	if err := cli.CheckFlags(root, args); err != nil {
 		return err
 	}

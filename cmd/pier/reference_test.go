@@ -71,10 +71,6 @@ func (r *reference) writePage(root *cobra.Command) {
 
 // writeCommand writes the help of a command, and then that of its subcommands.
 func (r *reference) writeCommand(cmd *cobra.Command, heading string) {
-	if cmd.Hidden && cmd.Parent().HasParent() {
-		return
-	}
-
 	own, common := pflag.NewFlagSet("own", pflag.ContinueOnError), []string{}
 	cmd.InheritedFlags() // As a side effect, this call adds the inherited flags to cmd.Flags.
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"go/ast"
 	"go/importer"
@@ -105,9 +106,9 @@ func TestJSONFieldsAreStable(t *testing.T) {
 func checkSpelling(t *testing.T, subject, path string, field *types.Var) {
 	name := path[strings.LastIndex(path, ".")+1:]
 
-	// The admin API has its own rules, Kubernetes defines the kubelet's format, and the counts of fsm are deprecated.
-	exempt := []string{"pier/api/client", "pier/cmd/pier/commands/kubelet_credentials", "pier/fsm"}
-	if (name != strings.ToLower(name) || strings.Contains(name, "-")) && !slices.Contains(exempt, field.Pkg().Path()) {
+	// Kubernetes defines the kubelet's format.
+	isExempt := field.Pkg().Path() == "pier/cmd/pier/commands/kubelet_credentials"
+	if (name != strings.ToLower(name) || strings.Contains(name, "-")) && !isExempt {
 		t.Errorf("%s prints the field %s, want lower case and underscores", subject, path)
 	}
 }
@@ -130,12 +131,13 @@ func visitFields(t types.Type, path string, outer []types.Type, visit func(path 
 	case *types.Struct:
 		for i := range shape.NumFields() {
 			field := shape.Field(i)
-			for _, name := range jsonNames(field, reflect.StructTag(shape.Tag(i))) {
-				if name == "" {
-					visitFields(field.Type(), path, outer, visit)
-					continue
-				}
 
+			name, isPrinted := jsonName(field, reflect.StructTag(shape.Tag(i)))
+			switch {
+			case !isPrinted:
+			case name == "":
+				visitFields(field.Type(), path, outer, visit)
+			default:
 				visit(path+"."+name, field)
 				visitFields(field.Type(), path+"."+name, outer, visit)
 			}
@@ -143,21 +145,18 @@ func visitFields(t types.Type, path string, outer []types.Type, visit func(path 
 	}
 }
 
-// jsonNames returns the names under which a field is printed. The name of an embedded struct is empty.
-func jsonNames(field *types.Var, tag reflect.StructTag) []string {
-	name, _, _ := strings.Cut(tag.Get("json"), ",")
+// jsonName returns the name under which a field is printed. The name of an embedded struct is empty.
+func jsonName(field *types.Var, tag reflect.StructTag) (name string, isPrinted bool) {
+	name, _, _ = strings.Cut(tag.Get("json"), ",")
 
 	switch {
 	case name == "" && field.Embedded():
-		return []string{""}
+		return "", true
 	case name == "-" || !field.Exported():
-		return nil
-	case name == "":
-		return []string{field.Name()}
+		return "", false
+	default:
+		return cmp.Or(name, field.Name()), true
 	}
-
-	// Package client prints some fields under a deprecated name too.
-	return append([]string{name}, strings.Fields(tag.Get("was"))...)
 }
 
 // commandSource says what the functions in the directory commands print. Functions are identified by their full names.

@@ -37,18 +37,6 @@ var StandardVerbs = map[string][]string{
 	"pier policy set":            {"add"},
 }
 
-// Unlisted maps the deprecated subcommands of version 0.3.0, which the help omits, to the commands that do their work
-// or show as much. They can't be Aliases, because their arguments or their JSON differ.
-var Unlisted = map[string]string{
-	"pier access show":         "pier access ls",
-	"pier auth token show":     "pier auth token ls",
-	"pier cluster ca install":  "pier setup",
-	"pier cluster invite show": "pier cluster invite ls",
-	"pier namespace show":      "pier namespace ls",
-	"pier scan allowlist show": "pier scan allowlist ls",
-	"pier user groups":         "pier group",
-}
-
 // flagSpellings lists the pairs of flag names that mean the same.
 var flagSpellings = [][2]string{{"tag", "tags"}, {"user", "username"}, {"repository", "repo"}, {"expires", "ttl"}}
 
@@ -66,7 +54,6 @@ var invalidValueCodes = []string{"INVALID", "NAME_INVALID", "TAG_INVALID", "DIGE
 // command follows them without any code of its own.
 func Finalize(cmd *cobra.Command) {
 	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
-	cmd.Hidden = cmd.Hidden || Unlisted[cmd.CommandPath()] != ""
 	addQuiet(cmd)
 	aliasFlags(cmd.Flags())
 
@@ -214,4 +201,11 @@ func Group(cmd *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 
 	return cmd
+}
+
+// RequireVerb makes a noun exit with ExitUsage after it has printed its help. A script that leaves out the verb
+// must not appear to have made a backup or a scan.
+func RequireVerb(noun *cobra.Command) *cobra.Command {
+	noun.RunE = func(cmd *cobra.Command, _ []string) error { return ExitUnless(false, ExitUsage, cmd.Help()) }
+	return noun
 }

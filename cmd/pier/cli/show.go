@@ -19,8 +19,6 @@ type entryKey struct {
 	// field is the field that identifies an entry, and example is a value of that field for the help.
 	field   string
 	example string
-	// list is the field that holds the entries. It is empty if the output is an array.
-	list string
 	// sizes lists the fields that hold a number of bytes, which the text output shows with a unit.
 	sizes []string
 	// hasNamespaces is true if a namespace and the administrators can each have an entry with the same key.
@@ -29,10 +27,6 @@ type entryKey struct {
 
 // EntryKeys has the keys of the nouns whose entries aren't identified by a name, or contain sizes.
 var EntryKeys = map[string]entryKey{
-	"pier access":         {field: "subject", example: "group:qa", list: "grants"},
-	"pier scan allowlist": {field: "id", example: "CVE-2026-1234"},
-	"pier cluster invite": {field: "id", example: "3f227cd1404b"},
-	"pier namespace":      {field: "name", example: "payments", sizes: []string{"quota", "used"}},
 	"pier policy": {
 		field: "pattern", example: "'team/**'", sizes: []string{"quota", "used"}, hasNamespaces: true,
 	},
@@ -42,7 +36,8 @@ var EntryKeys = map[string]entryKey{
 // with an argument, show is only an alias.
 func addShow(noun *cobra.Command) {
 	list := Subcommand(noun, "ls")
-	if list == nil || Subcommand(noun, "show") != nil {
+	_, isRemoved := RemovedVerbs[noun.CommandPath()+" show"]
+	if list == nil || isRemoved || Subcommand(noun, "show") != nil {
 		return
 	}
 
@@ -94,8 +89,8 @@ func wantOneEntry(list *cobra.Command, count int) error {
 	return fmt.Errorf(format, count, list.CommandPath())
 }
 
-// showEntries prints all fields of the entries that have the wanted key. There can be several, such as the grants of
-// one subject, but only as text.
+// showEntries prints all fields of the entries that have the wanted key. There can be several, such as the policies
+// of different owners for one pattern, but only as text.
 func showEntries(cmd, list *cobra.Command, key entryKey, wanted string) error {
 	out := Output{Cmd: cmd, Format: cmd.Flag("output").Value.String()}
 
@@ -152,14 +147,6 @@ func captureJSON(cmd *cobra.Command, runList RunFunc) ([]byte, error) {
 
 // find returns the entries of a JSON list that have the wanted key.
 func (k entryKey) find(listed []byte, wanted string) ([]json.RawMessage, error) {
-	if k.list != "" {
-		var fields map[string]json.RawMessage
-		if err := json.Unmarshal(listed, &fields); err != nil {
-			return nil, err
-		}
-		listed = fields[k.list]
-	}
-
 	var entries []json.RawMessage
 	if err := json.Unmarshal(listed, &entries); err != nil {
 		return nil, err

@@ -130,9 +130,9 @@ func suggestCommand(parent *cobra.Command, args []string) string {
 		}
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(Aliases)) {
+	for _, name := range slices.Sorted(maps.Keys(movedCommands)) {
 		if !parent.HasParent() && len(typed) > minAbbreviation && differsByOneTypo(typed, name) {
-			return suggest(Aliases[name].Command)
+			return suggest(movedCommands[name].command)
 		}
 	}
 

@@ -21,7 +21,12 @@ type Survivor struct {
 	Term  uint64    `json:"term"`
 	Entry uint64    `json:"entry"` // index of the last log entry
 	Time  time.Time `json:"time"`
-	fsm.Counts
+	// These are the totals of the state. Bytes is the size of all blobs.
+	Repositories uint64 `json:"repositories"`
+	Manifests    uint64 `json:"manifests"`
+	Tags         uint64 `json:"tags"`
+	Blobs        uint64 `json:"blobs"`
+	Bytes        int64  `json:"bytes"`
 	// Cache and NonVoter report whether the node ran with --capacity 0 and --voter=false, respectively. The only
 	// member of a cluster can't start with either flag.
 	Cache    bool `json:"cache,omitempty"`
@@ -263,8 +268,18 @@ func changeState(dir string, cfg fsm.Config, change changeFunc) (_ Survivor, err
 	counts, countErr := state.Counts()
 	lastChange, timeErr := state.Time()
 
-	survivor := Survivor{Term: term, Entry: entry, Time: lastChange, Counts: counts, LeftOut: leftOut}
-	survivor.Forced = cfg.IgnoreChecksum
+	survivor := Survivor{
+		Term:         term,
+		Entry:        entry,
+		Time:         lastChange,
+		Repositories: counts.Repositories,
+		Manifests:    counts.Manifests,
+		Tags:         counts.Tags,
+		Blobs:        counts.Blobs,
+		Bytes:        counts.Bytes,
+		Forced:       cfg.IgnoreChecksum,
+		LeftOut:      leftOut,
+	}
 	for _, n := range nodes {
 		if n.ID == id {
 			survivor.Cache = n.Capacity == 0

@@ -54,6 +54,12 @@ func isUnusedInput(where string) bool {
 	return dot >= 0 && slices.Contains(strings.Fields(unusedInputs[where[:dot]]), where[dot+1:])
 }
 
+// isRemovedField reports whether version 1.0 has removed a field of a response. It removed those that had capital
+// letters, which version 0.6.0 had deprecated.
+func isRemovedField(name string) bool {
+	return name != strings.ToLower(name)
+}
+
 const exampleAPI = `{
 "paths": {"/tag": {"post": {
 	"operationId": "SetTag",
@@ -294,11 +300,14 @@ func (c *apiComparison) compareSchemas(where string, sent direction, before, aft
 	case toClient:
 		c.require(allowsAll(typesBefore, typesAfter), where, "has another type")
 		for _, field := range before.Required {
-			c.require(slices.Contains(after.Required, field), where+"."+field, "is now optional")
+			c.require(slices.Contains(after.Required, field) || isRemovedField(field), where+"."+field, "is now optional")
 		}
 	}
 
 	for field, schema := range before.Properties {
+		if sent == toClient && isRemovedField(field) {
+			continue
+		}
 		c.compareSchemas(where+"."+field, sent, schema, after.Properties[field])
 	}
 	c.compareSchemas(where+"[]", sent, before.Items, after.Items)

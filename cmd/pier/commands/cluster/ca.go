@@ -9,7 +9,6 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
-	"pier/cmd/pier/commands/setup"
 )
 
 // newCA returns the `pier cluster ca` command.
@@ -26,7 +25,6 @@ func newCA() *cobra.Command {
 		}),
 	}
 	s.AddFlags(cmd)
-	cmd.AddCommand(setup.NewCAInstall())
 
 	return cmd
 }

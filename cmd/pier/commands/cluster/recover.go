@@ -30,8 +30,7 @@ func newRecover(s *cli.Session) *cobra.Command {
 			"Changes that reached none of the surviving nodes are lost. Never start the lost nodes again with\n" +
 			"their old disks: clients that reach them would see the old cluster.\n\n" +
 			"The command leaves out the changes that can't be applied, such as one that has halted the nodes,\n" +
-			"and names them. Use --force only if every node's state is damaged.\n\n" +
-			"In the JSON, the capitalized fields such as Tags are deprecated; use those in lower case.",
+			"and names them. Use --force only if every node's state is damaged.",
 		Example: "  pier cluster recover --data-dir /var/lib/pier --dry-run\n  pier cluster recover --data-dir /var/lib/pier",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -65,7 +64,7 @@ func recoverCluster(s *cli.Session, accept repair.Accept) error {
 	planned := cli.Effect{
 		Summary:  describeCaveats(survivor) + "this node has all changes up to " + position,
 		Question: "Changes after that are lost. Continue?",
-		Preview:  toOutput(survivor),
+		Preview:  survivor,
 	}
 	if proceed, err := s.Confirm(planned); !proceed {
 		return err
@@ -76,29 +75,7 @@ func recoverCluster(s *cli.Session, accept repair.Accept) error {
 		return err
 	}
 
-	return s.Print(toOutput(recovered), func(w io.Writer) { printRecovered(w, recovered) })
-}
-
-// survivorOutput is the JSON of `pier cluster recover`. The embedded counts have no JSON tags, so they also appear
-// under their deprecated, capitalized names.
-type survivorOutput struct {
-	repair.Survivor
-	Repositories uint64 `json:"repositories"`
-	Manifests    uint64 `json:"manifests"`
-	Tags         uint64 `json:"tags"`
-	Blobs        uint64 `json:"blobs"`
-	Bytes        int64  `json:"bytes"`
-}
-
-func toOutput(s repair.Survivor) survivorOutput {
-	return survivorOutput{
-		Survivor:     s,
-		Repositories: s.Repositories,
-		Manifests:    s.Manifests,
-		Tags:         s.Tags,
-		Blobs:        s.Blobs,
-		Bytes:        s.Bytes,
-	}
+	return s.Print(recovered, func(w io.Writer) { printRecovered(w, recovered) })
 }
 
 // describeCaveats returns a line for each way in which a state may differ from what its log says.

@@ -15,28 +15,6 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// NewCAInstall returns a command that only scripts for version 0.3.0 need. It can't be an alias of `pier setup`, which
-// lacks the flags that this command inherits.
-func NewCAInstall() *cobra.Command {
-	o := &setupOptions{}
-
-	cmd := &cobra.Command{
-		Use:   "install HOST:PORT…",
-		Short: "Make Docker, containerd and Podman on this machine trust a registry",
-		Long: "Use this command for a registry that runs with --tls auto. The pier command then trusts the registry\n" +
-			"too. This is the same as `pier setup` without --mirror.\n\n" + fingerprintHelp,
-		Args: cobra.MinimumNArgs(1),
-		RunE: o.run,
-	}
-	o.addFlags(cmd)
-
-	return cmd
-}
-
-const fingerprintHelp = "The CA certificate is fetched over a connection that can't be verified yet. To be sure\n" +
-	"that it is genuine, compare its fingerprint with the one that `pier cluster ca -o json` prints\n" +
-	"on a node, or pass that fingerprint with --fingerprint."
-
 // checkedCA fetches the CA certificate of a registry, and returns it as PEM together with its SHA-256 fingerprint. Both
 // results are empty if this machine already trusts the registry. If want isn't empty, the CA must have that
 // fingerprint.

@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"pier/api/certs"
 )
 
@@ -29,24 +27,23 @@ func TestMacOSGetsStepsInsteadOfLinuxFiles(t *testing.T) {
 	server.StartTLS()
 	defer server.Close()
 
-	for _, cmd := range []*cobra.Command{New(), NewCAInstall()} {
-		var output strings.Builder
-		root := t.TempDir()
-		cmd.SetOut(&output)
-		cmd.SetArgs([]string{server.URL, "--os", "darwin", "--root", root, "--fingerprint", ca.Fingerprint()})
-		if err := cmd.Execute(); err != nil {
-			t.Fatal(err)
-		}
+	var output strings.Builder
+	root := t.TempDir()
+	cmd := New()
+	cmd.SetOut(&output)
+	cmd.SetArgs([]string{server.URL, "--os", "darwin", "--root", root, "--fingerprint", ca.Fingerprint()})
+	if err := cmd.Execute(); err != nil {
+		t.Fatal(err)
+	}
 
-		written, _ := filepath.Glob(root + "/etc/*/certs.d/*/ca.crt")
-		if len(written) != 1 {
-			t.Fatalf("%s wrote %q, want only pier's own file", cmd.Name(), written)
-		}
+	written, _ := filepath.Glob(root + "/etc/*/certs.d/*/ca.crt")
+	if len(written) != 1 {
+		t.Fatalf("setup wrote %q, want only pier's own file", written)
+	}
 
-		text := output.String()
-		if strings.Contains(text, "now trust") || !strings.Contains(text, "System.keychain '"+written[0]) {
-			t.Errorf("%s printed %q, want the keychain command and no claim of success", cmd.Name(), text)
-		}
+	text := output.String()
+	if strings.Contains(text, "now trust") || !strings.Contains(text, "System.keychain '"+written[0]) {
+		t.Errorf("setup printed %q, want the keychain command and no claim of success", text)
 	}
 }
 

@@ -48,7 +48,10 @@ func New() *cobra.Command {
 			"Clients fall back to the original registry when Pier is down or refuses an image. --no-fallback\n" +
 			"prevents that for containerd, Podman and CRI-O, and stays in force until --undo.\n\n" +
 			"The command never replaces or removes a file that someone else has written or edited, and never\n" +
-			"overrides what such a file says about a registry.\n\n" + fingerprintHelp,
+			"overrides what such a file says about a registry.\n\n" +
+			"The CA certificate is fetched over a connection that can't be verified yet. To be sure\n" +
+			"that it is genuine, compare its fingerprint with the one that `pier cluster ca -o json` prints\n" +
+			"on a node, or pass that fingerprint with --fingerprint.",
 		Example: "  sudo pier setup registry.lan:5000 --fingerprint 3f0c…\n" +
 			"  sudo pier setup a.lan:5000 b.lan:5000 c.lan:5000 --mirror docker.io,quay.io\n" +
 			"  sudo pier setup --undo",
@@ -56,7 +59,14 @@ func New() *cobra.Command {
 		RunE: o.run,
 	}
 
-	o.addFlags(cmd)
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "print the files instead of writing them")
+	cmd.Flags().BoolVar(&o.verbose, "verbose", false, "list all files, and the steps for clients that aren't installed")
+	cmd.Flags().StringVar(&o.fingerprint, "fingerprint", "", "SHA-256 fingerprint that the CA must have")
+	cmd.Flags().StringVar(&o.root, "root", "/", "write the files below this directory")
+	cli.MarkFlagInternal(cmd, "root")
+	cmd.Flags().StringVar(&o.system, "os", runtime.GOOS, "write the files for this operating system")
+	cli.MarkFlagInternal(cmd, "os")
+
 	cmd.Flags().StringSliceVar(&o.mirrors, "mirror", nil,
 		"registries to pull through Pier, such as docker.io,quay.io; replaces the previous list")
 	cli.CompleteFlag(cmd, "mirror", "docker.io", "quay.io", "ghcr.io", "registry.k8s.io")
@@ -78,16 +88,6 @@ func (o *setupOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	}
 
 	return nil
-}
-
-func (o *setupOptions) addFlags(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "print the files instead of writing them")
-	cmd.Flags().BoolVar(&o.verbose, "verbose", false, "list all files, and the steps for clients that aren't installed")
-	cmd.Flags().StringVar(&o.fingerprint, "fingerprint", "", "SHA-256 fingerprint that the CA must have")
-	cmd.Flags().StringVar(&o.root, "root", "/", "write the files below this directory")
-	cli.MarkFlagInternal(cmd, "root")
-	cmd.Flags().StringVar(&o.system, "os", runtime.GOOS, "write the files for this operating system")
-	cli.MarkFlagInternal(cmd, "os")
 }
 
 // endpoint describes how a client connects to one node.
@@ -189,11 +189,6 @@ func (o *setupOptions) run(cmd *cobra.Command, args []string) error {
 func (o *setupOptions) checkFlags(cmd *cobra.Command) error {
 	if cmd.Flags().Changed("fingerprint") && strings.Trim(o.fingerprint, ":") == "" {
 		return cli.UsageError("--fingerprint is empty; `pier cluster ca -o json` on a node prints the fingerprint")
-	}
-
-	// The command of NewCAInstall inherits this flag.
-	if format, _ := cmd.Flags().GetString("output"); format == "json" {
-		return cli.UsageError("this command prints no JSON; leave out -o")
 	}
 
 	if cmd.Flags().Changed("no-fallback") && !o.noFallback {

@@ -11,6 +11,6 @@ import (
 func New() *cobra.Command {
 	s := &cli.Session{Completions: cli.Completions{"NAME": AccountNames}}
 	return s.Group("user", "Manage users and their passwords", "  pier user add alice\n  pier user disable alice",
-		newAdd(s), newPassword(s), newGroups(s), newUnbind(s), newDisable(s), newEnable(s), NewRemove(s, "user"),
+		newAdd(s), newPassword(s), newUnbind(s), newDisable(s), newEnable(s), NewRemove(s, "user"),
 		NewList(s, "user"), NewShow(s, "user"), newImport(s))
 }
