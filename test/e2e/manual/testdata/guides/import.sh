@@ -17,6 +17,8 @@ image app:2 >app.tar
 skopeo copy docker-archive:app.tar oci:layout:2
 engine
 image alpine:3 | docker load
+#> before pier robot add
+openssl rand -hex 32 >quay-token.txt
 #> before pier upstream add
 REGISTRY=old.lan push team/old:1
 layer=$(crane manifest old.lan/team/old:1 | jq -r '.layers[0].digest')
