@@ -5,12 +5,14 @@ SHELL := /bin/bash
 IMAGE ?= pier
 
 # The chart names the release, and a source archive builds that version. A Git checkout does so only if it is an
-# unchanged copy of the release's tag. Otherwise it builds a prerelease, such as v1.2.3-dev.870.g1a2b3c4d.
+# unchanged copy of the release's tag. Otherwise it builds a prerelease, such as v1.2.3-dev.870.g1a2b3c4d. That version
+# drops a suffix such as -rc.1. As "dev" sorts before "rc", the release and each of its candidates upgrade such a build.
 RELEASE := $(shell sed -n 's/^appVersion: //p' deploy/chart/Chart.yaml)
 git = $(if $(wildcard .git),$(shell git $1 2>/dev/null))
 COMMIT = $(addprefix .,$(call git,rev-list --count HEAD))$(addprefix .g,$(call git,describe --always --exclude '*' --dirty=.dirty))
 IS_TAGGED = $(filter $(RELEASE),$(call git,describe --tags --dirty --match $(RELEASE)))
-VERSION ?= $(RELEASE)$(if $(wildcard .git),$(if $(IS_TAGGED),,-dev$(COMMIT)))
+DEV_VERSION = $(firstword $(subst -, ,$(RELEASE)))-dev$(COMMIT)
+VERSION ?= $(if $(wildcard .git),$(if $(IS_TAGGED),$(RELEASE),$(DEV_VERSION)),$(RELEASE))
 
 # The standard library of the Go version in go.mod has known vulnerabilities. The released binaries and the check for
 # vulnerabilities therefore use a newer version, which the go command downloads. All other targets use the installed Go.

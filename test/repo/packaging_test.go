@@ -27,9 +27,10 @@ func inSourceArchive(t *testing.T, script string) (string, error) {
 	return string(output), err
 }
 
-func TestOnlyArchivesAndTagsBuildTheReleasedVersion(t *testing.T) {
-	const commit = "git init -q; git add .; git -c user.name=a -c user.email=a@test commit -qm first; "
+// commit is a script that turns a source archive into a Git checkout.
+const commit = "git init -q; git add .; git -c user.name=a -c user.email=a@test commit -qm first; "
 
+func TestOnlyArchivesAndTagsBuildTheReleasedVersion(t *testing.T) {
 	for script, want := range map[string]string{
 		"":                          `v1.2.3`,
 		"mkdir .git; ":              `v1.2.3-dev`,
@@ -37,10 +38,32 @@ func TestOnlyArchivesAndTagsBuildTheReleasedVersion(t *testing.T) {
 		commit + "git tag v1.2.3; ": `v1.2.3`,
 		commit + "git tag v1.2.3; echo >>Makefile; ": `v1.2.3-dev.1.g\w+.dirty`,
 	} {
-		output, err := inSourceArchive(t, script+"make -n package RELEASE_GO=local")
-		if err != nil || !regexp.MustCompile(`-version `+want+` -time \d`).MatchString(output) {
-			t.Errorf("after %q, make package doesn't build %s (error: %v):\n%s", script, want, err, output)
-		}
+		wantPackageVersion(t, script, want)
+	}
+}
+
+// A development build must sort before every candidate, so that a package manager upgrades it. A suffix after -rc.1
+// would sort after that candidate in dpkg and rpm, and even after -rc.2 in semantic versioning.
+func TestDevelopmentBuildsDropTheSuffixOfACandidate(t *testing.T) {
+	const candidate = "echo 'appVersion: v1.2.3-rc.1' >deploy/chart/Chart.yaml; "
+
+	for script, want := range map[string]string{
+		candidate:          `v1.2.3-rc.1`,
+		candidate + commit: `v1.2.3-dev.1.g\w+`,
+		candidate + commit + "git tag v1.2.3-rc.1; ": `v1.2.3-rc.1`,
+	} {
+		wantPackageVersion(t, script, want)
+	}
+}
+
+// wantPackageVersion checks that `make package` builds a version that matches a regular expression after a script.
+func wantPackageVersion(t *testing.T, script, want string) {
+	t.Helper()
+
+	const build = "make package-requirements ARCH=amd64; make -n package RELEASE_GO=local"
+	output, err := inSourceArchive(t, script+build)
+	if err != nil || !regexp.MustCompile(`-version `+want+` -time \d`).MatchString(output) {
+		t.Errorf("after %q, make package doesn't build %s (error: %v):\n%s", script, want, err, output)
 	}
 }
 
