@@ -15,7 +15,7 @@ const firstOptionalLevel = 4
 
 // storedExamples returns a value of each command, result and released record.
 func storedExamples() []any {
-	examples := slices.Concat([]any(resultTypes[1:]), level3Records(), []any{restrictions{}})
+	examples := slices.Concat([]any(resultTypes[1:]), level3Records(), []any{restrictions{}, untaggedRecord{}})
 	for _, cmd := range exampleCommands() {
 		examples = append(examples, cmd)
 	}

@@ -201,6 +201,35 @@ func TestReleasedLevel4ValuesMatchGoldenFile(t *testing.T) {
 	})
 }
 
+// Level 5 added the records of untagged images, and the event for new findings. The order of EventTypes and Severities
+// matters, because events store positions in those lists.
+func TestReleasedLevel5ValuesMatchGoldenFile(t *testing.T) {
+	record := untaggedRecord{Hour: 1, Index: 2, Used: 3}
+	image := manifestItem(4, "HASH")
+
+	pinValues(t, "level-5", map[string]any{
+		"FindingsLevel":       FindingsLevel,
+		"foreverHour":         uint32(foreverHour),
+		"KeepForever":         uint32(KeepForever),
+		"maxExamined":         maxExamined,
+		"maxKeepUntagged":     maxKeepUntagged,
+		"maxRestingReferrers": maxRestingReferrers,
+		"MinKeepUntagged":     MinKeepUntagged,
+		"UntaggedLevel":       UntaggedLevel,
+		"wakingBatch":         wakingBatch,
+		"wakingLease":         wakingLease,
+
+		"causes":      []Cause{Replaced, PushedByDigest, TagDeleted, IndexRemoved},
+		"event types": EventTypesAt(5),
+		"roles":       []role{roleImage, roleBuildCache, roleStatement},
+		"severities":  Severities,
+
+		"dormant key":        fmt.Sprintf("%q", record.dormantKey(image)),
+		"order key":          fmt.Sprintf("%q", record.orderKey(image)),
+		"fsm.untaggedRecord": layoutOf(reflect.TypeOf(record)),
+	})
+}
+
 // pinValues compares named values with a golden file.
 func pinValues(t *testing.T, file string, values map[string]any) {
 	var lines []string

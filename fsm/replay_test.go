@@ -23,7 +23,7 @@ import (
 var recordLogs = flag.Bool("record", false, "record the replay logs of the command levels that have none yet")
 
 // releasedLevel is the command level of the latest release. Every level up to this one must have recorded logs.
-const releasedLevel = 4
+const releasedLevel = 5
 
 // recordedLog is a Raft log together with the effects that it had in a release. Don't rename its fields, because the
 // gob files in testdata contain their names.
