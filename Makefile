@@ -14,10 +14,15 @@ IS_TAGGED = $(filter $(RELEASE),$(call git,describe --tags --dirty --match $(REL
 DEV_VERSION = $(firstword $(subst -, ,$(RELEASE)))-dev$(COMMIT)
 VERSION ?= $(if $(wildcard .git),$(if $(IS_TAGGED),$(RELEASE),$(DEV_VERSION)),$(RELEASE))
 
-# The standard library of the Go version in go.mod has known vulnerabilities. The released binaries and the check for
-# vulnerabilities therefore use a newer version, which the go command downloads. All other targets use the installed Go.
+# The standard library of the Go version in go.mod has known vulnerabilities. The packages, the image, the releases and
+# the check for vulnerabilities therefore use a newer version, which the go command downloads. deploy/Dockerfile names
+# it too. All other targets use the installed Go.
 RELEASE_GO := go1.27.3
 cross package release vuln: export GOTOOLCHAIN := $(RELEASE_GO)
+
+# The test suites build the image with the installed Go, because it has already compiled most packages for the tests.
+IMAGE_GO = $(RELEASE_GO)
+test-image test-docker test-chart: IMAGE_GO = auto
 
 # CI replaces GO_TEST with a wrapper that fails if a test is skipped.
 GO_TEST ?= go test
@@ -294,9 +299,10 @@ cross: ## build for linux and darwin, amd64 and arm64, and for 32-bit ARM, witho
 	done
 
 .PHONY: image
-image: ## build the container image "pier" from the local Go toolchain, without any base image
+image: ## build the container image "pier", without any base image
 	rm -rf .build/image && mkdir -p -m 0700 .build/image/root/data .build/image/root/secret .build/image/root/backup
-	CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o .build/image/pier ./cmd/pier
+	GOTOOLCHAIN=$(IMAGE_GO) CGO_ENABLED=0 GOOS=linux \
+		go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o .build/image/pier ./cmd/pier
 	@for f in "$$SSL_CERT_FILE" /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt /etc/ssl/cert.pem; do \
 		if [ -s "$$f" ]; then cp -L "$$f" .build/image/ca-certificates.crt && chmod 0644 .build/image/ca-certificates.crt && break; fi; done
 	@test -s .build/image/ca-certificates.crt || { echo "no CA certificates on this machine (install ca-certificates)"; exit 1; }

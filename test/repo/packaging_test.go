@@ -67,6 +67,24 @@ func wantPackageVersion(t *testing.T, script, want string) {
 	}
 }
 
+func TestImagesForUsersAreBuiltWithTheGoOfReleases(t *testing.T) {
+	root := moduleRoot(t)
+	_, rest, _ := strings.Cut(readFile(t, filepath.Join(root, "Makefile")), "\nRELEASE_GO := ")
+	releaseGo, _, _ := strings.Cut(rest, "\n")
+
+	for target, want := range map[string]string{"image": releaseGo, "test-image": "auto"} {
+		output, err := inSourceArchive(t, "make -n "+target)
+		if err != nil || !strings.Contains(output, "GOTOOLCHAIN="+want+" ") {
+			t.Errorf("make %s doesn't build with the toolchain %q (error: %v):\n%s", target, want, err, output)
+		}
+	}
+
+	dockerfile := readFile(t, filepath.Join(root, "deploy/Dockerfile"))
+	if want := "ENV GOTOOLCHAIN=" + releaseGo + "\n"; !strings.Contains(dockerfile, want) {
+		t.Errorf("deploy/Dockerfile lacks the line %q, which selects the Makefile's RELEASE_GO", want)
+	}
+}
+
 func TestReleaseChecksRequirementsBeforeCompiling(t *testing.T) {
 	const release = "echo BEGIN CERTIFICATE >a.crt; make -j release RELEASE_GO=local ARCH=amd64 'CA_CERTS=*.crt' "
 
