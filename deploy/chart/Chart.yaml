@@ -2,6 +2,6 @@ apiVersion: v2
 name: pier
 description: A container registry that is a cluster
 type: application
-version: 0.6.0
-appVersion: v0.6.0
+version: 1.0.0-rc.1
+appVersion: v1.0.0-rc.1
 kubeVersion: ">=1.30.0-0"

@@ -19,13 +19,13 @@ import (
 func startARM(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	run(t, "tar", "-xf", "dist/pier_0.6.0_linux_arm64.tar.gz", "--strip-components=1", "-C", dir)
+	run(t, "tar", "-xf", "dist/pier_"+version+"_linux_arm64.tar.gz", "--strip-components=1", "-C", dir)
 	wrapper := filepath.Join(dir, "qemu-pier")
 	script := fmt.Appendf(nil, "#!/bin/sh\nexec qemu-aarch64-static '%s/pier' \"$@\"\n", dir)
 	if err := os.WriteFile(wrapper, script, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	wantContains(t, run(t, wrapper, "version"), "pier v0.6.0 ", "linux/arm64")
+	wantContains(t, run(t, wrapper, "version"), "pier v"+version+" ", "linux/arm64")
 	c := process.StartForTest(t, process.Config{Binary: wrapper, Nodes: 1})
 	return strings.TrimPrefix(c.URLs()[0], "http://")
 }
@@ -33,7 +33,7 @@ func startARM(t *testing.T) string {
 // The released container image runs, and has the same settings and files as a locally built one. The image is pushed to
 // and pulled from an arm64 node, which also tests the arm64 binary.
 func TestReleasedImageRuns(t *testing.T) {
-	image := startARM(t) + "/" + uniqueName() + ":v0.6.0"
+	image := startARM(t) + "/" + uniqueName() + ":v" + version
 	run(t, "skopeo", "copy", "--all", "--dest-tls-verify=false", "oci-archive:dist/pier-image.tar", "docker://"+image)
 	wantContains(t, run(t, "skopeo", "inspect", "--raw", "--tls-verify=false", "docker://"+image), `"amd64"`, `"arm64"`)
 	run(t, "docker", "pull", image)
@@ -43,11 +43,15 @@ func TestReleasedImageRuns(t *testing.T) {
 	wait.Until(t, 2*time.Minute, "a healthy container", func() error {
 		return exec.Command("docker", "exec", container, "pier", "health").Run()
 	})
-	wantContains(t, run(t, "docker", "exec", container, "pier", "version"), "pier v0.6.0 ", "linux/amd64")
+	released := run(t, "docker", "exec", container, "pier", "version")
+	wantContains(t, released, "pier v"+version+" ", "linux/amd64")
 
 	local := uniqueName()
-	run(t, "make", "image", "VERSION=v0.6.0", "IMAGE="+local)
+	run(t, "make", "image", "VERSION=v"+version, "IMAGE="+local)
 	t.Cleanup(func() { run(t, "docker", "rmi", local) })
+	if got := run(t, "docker", "run", "--rm", local, "version"); got != released {
+		t.Errorf("the version of the local image = %q, want the same versions of Pier and Go as in %q", got, released)
+	}
 	if got, want := describe(t, image), describe(t, local); got != want {
 		t.Errorf("the released image has these settings and files:\n%s\nwant those of deploy/Dockerfile.local:\n%s",
 			got, want)
@@ -55,13 +59,13 @@ func TestReleasedImageRuns(t *testing.T) {
 }
 
 func TestReleasedChartRenders(t *testing.T) {
-	const helm, chart = ".build/bin/helm", "dist/pier-0.6.0.tgz"
+	const helm, chart = ".build/bin/helm", "dist/pier-" + version + ".tgz"
 	repository, dir := "oci://"+startARM(t)+"/charts", t.TempDir()
 	run(t, helm, "push", "--plain-http", chart, repository)
-	run(t, helm, "pull", "--plain-http", "--version", "0.6.0", "--destination", dir, repository+"/pier")
+	run(t, helm, "pull", "--plain-http", "--version", version, "--destination", dir, repository+"/pier")
 	rendered := run(t, helm, "template", "pier", filepath.Join(dir, filepath.Base(chart)),
 		"--values", "deploy/chart/examples/three-nodes.yaml")
-	wantContains(t, rendered, "kind: StatefulSet", ":v0.6.0")
+	wantContains(t, rendered, "kind: StatefulSet", ":v"+version)
 }
 
 // describe returns the settings of an image, and the mode, owner and name of each file.

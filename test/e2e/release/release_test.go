@@ -4,11 +4,19 @@ package release
 
 import (
 	"crypto/rand"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+)
+
+const (
+	// version is the version in deploy/chart/Chart.yaml, as the names of the release files have it.
+	version = "1.0.0-rc.1"
+	// packageVersion is the same version inside the deb and rpm packages.
+	packageVersion = "1.0.0~rc.1"
 )
 
 // run runs a program in the root of the repository, and returns its standard output.
@@ -57,7 +65,7 @@ func TestReleaseBuildIsReproducibleAndSigned(t *testing.T) {
 	signature := filepath.Join("dist", "SHA256SUMS.asc")
 	t.Cleanup(func() { run(t, "rm", "-f", signature) })
 
-	run(t, "sh", "-c", "umask 077 && TZ=Asia/Seoul make release VERSION=v0.6.0 GPG_KEY=release-test")
+	run(t, "sh", "-c", "umask 077 && TZ=Asia/Seoul make release VERSION=v"+version+" GPG_KEY=release-test")
 	if second := run(t, "cat", "dist/SHA256SUMS"); second != first {
 		t.Errorf("two builds of the release have different checksums; first:\n%ssecond:\n%s", first, second)
 	}
@@ -67,22 +75,42 @@ func TestReleaseBuildIsReproducibleAndSigned(t *testing.T) {
 
 func TestDebianPackageInstalls(t *testing.T) {
 	container := create(t, "debian:bookworm-slim", "sh", "/deb.sh")
-	run(t, "docker", "cp", "dist/pier_0.6.0_amd64.deb", container+":/pier.deb")
+	run(t, "docker", "cp", "dist/pier_"+version+"_amd64.deb", container+":/pier.deb")
 	run(t, "docker", "cp", "test/e2e/release/testdata/deb.sh", container+":/deb.sh")
 	run(t, "docker", "start", "--attach", container)
 }
 
 func TestDebianPackagePassesLintian(t *testing.T) {
-	t.Log(run(t, "lintian", "--fail-on", "error", "dist/pier_0.6.0_amd64.deb"))
-	wantContains(t, run(t, "dpkg-deb", "--field", "dist/pier_0.6.0_arm64.deb"), "Architecture: arm64")
+	t.Log(run(t, "lintian", "--fail-on", "error", "dist/pier_"+version+"_amd64.deb"))
+	wantContains(t, run(t, "dpkg-deb", "--field", "dist/pier_"+version+"_arm64.deb"), "Architecture: arm64")
 }
 
 func TestRPMsContainTheExpectedFiles(t *testing.T) {
 	for _, arch := range []string{"x86_64", "aarch64"} {
-		name := "pier-0.6.0-1." + arch
-		path := "dist/" + name + ".rpm"
-		wantContains(t, run(t, "rpm", "-qp", path), name)
+		path := "dist/pier-" + version + "-1." + arch + ".rpm"
+		wantContains(t, run(t, "rpm", "-qp", path), "pier-"+packageVersion+"-1."+arch)
 		wantContains(t, run(t, "rpm", "-qp", "--configfiles", path), "/etc/pier/pier.yaml")
 		wantContains(t, run(t, "rpm", "-qp", "--list", path), "/usr/bin/pier\n", "/pier.service\n", "/pier-serve.1.gz\n")
+	}
+}
+
+// Package managers must upgrade the previous release and a development build to this release, and this release to the
+// following ones.
+func TestPackageVersionsSortInTheOrderOfTheReleases(t *testing.T) {
+	deb := run(t, "dpkg-deb", "--show", "--showformat", "${Version}", "dist/pier_"+version+"_amd64.deb")
+	rpm := run(t, "rpm", "-qp", "--queryformat", "%{VERSION}", "dist/pier-"+version+"-1.x86_64.rpm")
+	if deb != packageVersion || rpm != packageVersion {
+		t.Errorf("the deb has the version %q, and the rpm has %q; want %q", deb, rpm, packageVersion)
+	}
+
+	ascending := []string{"0.6.0", "1.0.0~dev.870.g1a2b3c4d", packageVersion, "1.0.0~rc.2", "1.0.0"}
+	for i, newer := range ascending[1:] {
+		older := ascending[i]
+		run(t, "dpkg", "--compare-versions", older, "lt", newer)
+
+		comparison := fmt.Sprintf("%%{lua:print(rpm.vercmp(%q, %q))}", older, newer)
+		if got := run(t, "rpm", "--eval", comparison); got != "-1\n" {
+			t.Errorf("rpm's comparison of %s with %s = %q, want -1", older, newer, got)
+		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"filippo.io/age"
 
+	"pier/test/kit/cosign"
 	"pier/test/kit/process"
 )
 
@@ -110,6 +111,7 @@ func saveBackup(t *testing.T, p program, archive string) {
 	r.useNamespace(p)
 	r.useScanner(p, vendor)
 	createLevel4Records(t, n)
+	createLevel5Records(t, n, robot)
 	wantEveryKind(t, n)
 
 	backup, err := p.run(t.Context(), "", "backup", "create", "-", "--data-dir", n.DataDir)
@@ -137,6 +139,31 @@ func createLevel4Records(t *testing.T, n *process.Node) {
   retention: [{tags: ["*", "!latest"], keep_last: 5, keep_aliases: true}]}]`, "apply -f -")
 	change(t, n, "another-secret",
 		"access provider add oidc sso --replace --issuer https://127.0.0.1:1 --client-id pier --client-secret-file -")
+}
+
+// level5Records lists the records that createLevel5Records adds, in the format of wantRecords.
+var level5Records = map[string]string{
+	"image ls --untagged kept/app -o json": "former_tag latest since",
+	"policy ls -o json":                    "expiring/** keep_untagged",
+	"signer ls":                            "hardware",
+	"webhook ls -o json":                   "security image.vulnerable",
+}
+
+// createLevel5Records adds the records and the fields that are new in version 1.0.0-rc.1. The events with findings come
+// from useScanner.
+func createLevel5Records(t *testing.T, n *process.Node, robot login) {
+	// The second push leaves the first image untagged.
+	for range 2 {
+		must(t, repeat(t.Context(), func(ctx context.Context) error { return robot.pushNew(ctx, n, "kept/app:latest") }))
+	}
+	change(t, n, "", "policy set expiring/** --keep-untagged 90d")
+
+	key := filepath.Join(t.TempDir(), "rsa.pub")
+	must(t, os.WriteFile(key, []byte(cosign.NewRSAKey().Public()), 0o600))
+	change(t, n, "", "signer add hardware --key "+key)
+
+	change(t, n, "", "webhook add security http://127.0.0.1:1 --registry registry.example.org --type image.vulnerable")
+	wantRecords(t, n, level5Records, map[string]string{"audit events -o json": "image.vulnerable CVE-2099-1"})
 }
 
 // restore verifies the backup in a directory or a bucket, and starts a single node from it.
@@ -169,10 +196,12 @@ func testRestore(t *testing.T, p program, archive string) {
 	case "v0.3.0.tar":
 		wantRecords(t, n, lastingRecords, teamRecords, gateRecords)
 		must(t, checkKeys(t, n, "/documents/allowlist\x00"))
+	case "v0.4.0.tar", "v0.5.0.tar", "v0.6.0.tar":
+		wantRestoredLevel4(t, n)
 	default:
-		wantRecords(t, n, lastingRecords, teamRecords, gateRecords, level4Records)
-		must(t, checkKeys(t, n, "/documents/allowlist\x00", "/documents/robot-login\x00"))
-		must(t, repeat(ctx, func(ctx context.Context) error { return migratedRobot.pushNew(ctx, n, "migrated/app:1") }))
+		wantRestoredLevel4(t, n)
+		wantRecords(t, n, level5Records)
+		must(t, checkKeys(t, n, "/untagged/", "/untaggedOrder/"))
 	}
 
 	text, err := os.ReadFile(idFile(archive))
@@ -189,4 +218,15 @@ func testRestore(t *testing.T, p program, archive string) {
 	if alice.push(ctx, n, "v1", other) == nil {
 		t.Error("the tag v1 could be overwritten, want the restored policy to keep it immutable")
 	}
+}
+
+// wantRestoredLevel4 checks the records that backups contain from version 0.4.0 on.
+func wantRestoredLevel4(t *testing.T, n *process.Node) {
+	t.Helper()
+
+	wantRecords(t, n, lastingRecords, teamRecords, gateRecords, level4Records)
+	must(t, checkKeys(t, n, "/documents/allowlist\x00", "/documents/robot-login\x00"))
+
+	push := func(ctx context.Context) error { return migratedRobot.pushNew(ctx, n, "migrated/app:1") }
+	must(t, repeat(t.Context(), push))
 }

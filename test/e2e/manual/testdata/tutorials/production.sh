@@ -3,7 +3,7 @@ unset PIER_DATA_DIR
 export TZ=UTC
 hostname client
 . "$SOURCE/test/e2e/manual/testdata/systemd.sh"
-dpkg-deb --fsys-tarfile "$BUILT/pier_0.6.0_amd64.deb" | tar -x -C /run/bin --strip-components 3 ./usr/bin/pier
+dpkg-deb --fsys-tarfile "$BUILT/pier_1.0.0-rc.1_amd64.deb" | tar -x -C /run/bin --strip-components 3 ./usr/bin/pier
 for name in a b c; do debian_machine $name; done
 echo "10.99.0.100 registry.lan" >>/etc/hosts
 other_registry registry-1.docker.io
