@@ -46,6 +46,13 @@ docker volume rm pier
 start_registry
 is_closed
 prints '^$' docker exec pier pier repo ls -q
+# The nightly job backs up the empty registry. A backup's time has whole seconds.
+sleep 1
+eval "$(sed -n 's/^\$ \(docker run .* backup create .*\)/\1/p' "$PAGE")"
+#> after docker run --name restore
+# The reader stops at the warning, and starts again with its flag. The page then continues with the fourth command.
+at=$(docker logs restore 2>&1 | grep -oP 'the newest backup is empty.* \K--at \S+')
+eval "$(sed -n '/^docker rm -f pier/,/^docker run/p' "$PAGE") $at"
 #> before docker pull registry.lan
 start_registry
 is_closed
