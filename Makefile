@@ -240,7 +240,7 @@ bench: ## run every benchmark and print one table
 	@.ci/bench $(BENCHTIME)
 
 .PHONY: bench-peers
-bench-peers: build tool-registry ## compare the speed of one node with other registries, as root
+bench-peers: build tool-registry ## compare one node and three with other registries, as root; uses zot and minio if installed
 	go run ./test/bench/peers
 
 .PHONY: bench-fleet

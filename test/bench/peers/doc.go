@@ -1,7 +1,9 @@
 // Command peers benchmarks Pier against other registries or against an earlier build, and prints a table of the results
 // and their ratios.
 //
-//	make bench-peers                                  # against distribution, and against zot if it is installed
+//	make bench-peers                                  # one node and then three, against other registries
+//	go run ./test/bench/peers -nodes 1                # only one node, against distribution and zot
+//	go run ./test/bench/peers -nodes 3                # only three nodes, against distribution on MinIO
 //	make bench-fleet                                  # up to 1,000 machines pull at once, from Pier and distribution
 //	make bench-crowd                                  # 10,000 machines pull from three nodes within a minute
 //	make bench-cache                                  # the pull-through cache against distribution's proxy mode
@@ -17,7 +19,13 @@
 // fleet benchmark, distribution requires no authentication.
 //
 // The servers have their default settings, except that make bench-peers turns request logging off for all of them. It
-// runs zot twice: the column zot-commit syncs its writes.
+// runs zot twice: the column zot-commit syncs its writes. It skips zot and MinIO unless the commands zot and minio are
+// in PATH. Build them outside this repository.
+//
+// Three Pier nodes are compared with three instances of distribution on three MinIO nodes; see minio.go. That setup
+// runs twice, with redirects on and off, and each row compares Pier with the faster of the two. On both sides, the
+// clients spread their requests over all nodes, and the nodes talk to each other over TLS. A round has half as many
+// operations as with one node.
 //
 // All servers run at the same time, and take turns doing the same work. Each node has its own journaled ext4 file
 // system in a private mount namespace, which the kernel removes when the node exits, even if this program is killed.

@@ -32,7 +32,7 @@ func main() {
 func run(ctx context.Context) error {
 	pier := flag.String("pier", "bin/pier", "path of the pier binary to measure")
 	old := flag.String("old", "", "an earlier build of Pier, to compare with instead of other registries")
-	nodes := flag.Int("nodes", 1, "with -old: measure clusters of this many nodes")
+	nodes := flag.Int("nodes", 0, "measure only this many nodes; the default is 1 and then 3, or only 1 with -old")
 	distant := flag.Bool("distant", false, "with -old: push to three nodes, of which one is 20 ms and 100 Mbit/s away")
 	all := flag.Bool("all", false, "with -old: measure one node, three nodes and -distant, one after another")
 	dir := flag.String("dir", ".build/peers", "directory for disk images and logs; a run needs up to 40 GB")
@@ -47,8 +47,10 @@ func run(ctx context.Context) error {
 	if os.Getenv(machinesVariable) != "" {
 		return runMachines(ctx)
 	}
-	if *old == "" && (*distant || *all) {
-		return errors.New("-distant and -all compare two builds; add -old BINARY")
+
+	layouts, err := chooseLayouts(*nodes, *old != "", *distant, *all)
+	if err != nil {
+		return err
 	}
 	if err := enterPrivateNetwork(ctx); err != nil {
 		return err
@@ -78,12 +80,12 @@ func run(ctx context.Context) error {
 		withoutTokens := k.distribution("log: {level: info}")
 		return runFleets(ctx, fleets(divisor), []program{k.pier("pier", *pier, singleNode), withoutTokens}, workDir)
 	case *crowd:
-		return runFleets(ctx, crowds(divisor), k.builds(*pier, *old, layout{nodes: 3}), workDir)
+		return runFleets(ctx, crowds(divisor), k.builds(*pier, *old, threeNodes), workDir)
 	case *cache:
 		return runCache(ctx, *pier, workDir, *rounds, divisor)
 	}
 
-	for _, l := range chooseLayouts(*nodes, *distant, *all) {
+	for _, l := range layouts {
 		if err := runThroughput(ctx, k.programs(*pier, *old, l), workDir, *rows, *rounds, divisor); err != nil {
 			return err
 		}
@@ -91,17 +93,23 @@ func run(ctx context.Context) error {
 	return nil
 }
 
-// chooseLayouts returns the layouts that the flags -nodes, -distant and -all select.
-func chooseLayouts(nodes int, distant, all bool) []layout {
+// chooseLayouts returns the layouts that the flags -nodes, -old, -distant and -all select.
+func chooseLayouts(nodes int, hasOld, distant, all bool) ([]layout, error) {
 	withDistantNode := layout{nodes: 3, distant: true, onlyFirst: true}
 
 	switch {
+	case !hasOld && (distant || all):
+		return nil, errors.New("-distant and -all compare two builds; add -old BINARY")
+	case !hasOld && nodes == 0:
+		return []layout{singleNode, threeNodes}, nil
+	case !hasOld && nodes != 1 && nodes != 3:
+		return nil, fmt.Errorf("the other registries run on 1 or 3 nodes; add -old BINARY to measure %d", nodes)
 	case all:
-		return []layout{singleNode, {nodes: 3}, withDistantNode}
+		return []layout{singleNode, threeNodes, withDistantNode}, nil
 	case distant:
-		return []layout{withDistantNode}
+		return []layout{withDistantNode}, nil
 	}
-	return []layout{{nodes: nodes}}
+	return []layout{{nodes: max(nodes, 1)}}, nil
 }
 
 // roundsPerDisk is the number of rounds after which the servers are restarted with empty disks. Three nodes write 5 GB
@@ -110,6 +118,15 @@ const roundsPerDisk = 3
 
 // runThroughput is the default benchmark. It compares how fast the programs accept pushes and serve pulls.
 func runThroughput(ctx context.Context, all []program, dir, rows string, rounds, divisor int) error {
+	againstMinIO := all[1].isOnMinIO()
+	if againstMinIO {
+		if _, err := exec.LookPath(minioBinary); err != nil {
+			fmt.Printf("\nskipping distribution on MinIO: %v\n", err)
+			return nil
+		}
+		divisor = max(divisor, minioDivisor)
+	}
+
 	var claim ports.Claim
 	defer claim.Release()
 
@@ -126,7 +143,7 @@ func runThroughput(ctx context.Context, all []program, dir, rows string, rounds,
 		columns = names(servers)
 
 		isCluster := all[0].nodes > 1 && !all[0].onlyFirst
-		return results.compare(servers, rounds, func() []work {
+		err = results.compare(servers, rounds, func() []work {
 			if all[0].distant {
 				return []work{distantWork(divisor)}
 			}
@@ -134,6 +151,11 @@ func runThroughput(ctx context.Context, all []program, dir, rows string, rounds,
 			round := append(newWork(divisor, isCluster), smallRepositoryWork(divisor))
 			return slices.DeleteFunc(round, func(w work) bool { return !strings.Contains(w.name, rows) })
 		})
+		if err != nil {
+			return err
+		}
+
+		return results.recordMemory(servers)
 	}
 
 	for done := 0; done < rounds; done += roundsPerDisk {
@@ -149,8 +171,11 @@ func runThroughput(ctx context.Context, all []program, dir, rows string, rounds,
 	fmt.Printf("\nPier has %d node(s).\n", all[0].nodes)
 	results.print(columns...)
 
-	comparesClusters := all[1].nodes > 1
-	if comparesClusters {
+	switch {
+	case againstMinIO:
+		results.printCosts(columns...)
+		fmt.Println(minioNote)
+	case all[1].nodes > 1:
 		results.printTraffic(all[1].nodes)
 	}
 	return nil
@@ -187,7 +212,11 @@ func names(servers []*server) []string {
 
 // table collects the results of a benchmark, with a row for each kind of work and a column for each server. The first
 // column is Pier. The zero value is an empty table.
-type table struct{ rows []row }
+type table struct {
+	rows []row
+	// memory is the highest result of totalPeakMemory for each server, by name.
+	memory map[string]int64
+}
 
 type row struct {
 	name string
@@ -235,12 +264,33 @@ func (t *table) measure(name string, w work, round int, repos ...repository) err
 	return nil
 }
 
-// print writes the table as Markdown, with the given column headings.
-func (t *table) print(columns ...string) {
-	fmt.Printf("\n| %-35s |", fmt.Sprintf("%d processors, %d clients", runtime.NumCPU(), clients))
+// recordMemory notes how much memory the servers have needed. Call it before they are stopped.
+func (t *table) recordMemory(servers []*server) error {
+	if t.memory == nil {
+		t.memory = make(map[string]int64)
+	}
+
+	for _, s := range servers {
+		peak, err := s.totalPeakMemory()
+		if err != nil {
+			return err
+		}
+		t.memory[s.name] = max(t.memory[s.name], peak)
+	}
+	return nil
+}
+
+// printHeadings begins a table with a title and a heading for each server. It doesn't end the line.
+func printHeadings(title string, columns []string) {
+	fmt.Printf("\n| %-35s |", title)
 	for _, column := range columns {
 		fmt.Printf(" %12s |", column)
 	}
+}
+
+// print writes the table as Markdown, with the given column headings.
+func (t *table) print(columns ...string) {
+	printHeadings(fmt.Sprintf("%d processors, %d clients", runtime.NumCPU(), clients), columns)
 	fmt.Printf(" ratio | CPU ratio | CPU ms |\n|---|%s\n", strings.Repeat("---:|", len(columns)+3))
 
 	for _, r := range t.rows {
@@ -260,7 +310,7 @@ func (r row) print() {
 	var fastestRate float64
 	for column, results := range r.results {
 		rate := median(len(results), func(round int) float64 { return results[round].rate })
-		fmt.Printf(" %12.0f |", rate)
+		fmt.Printf(" %12s |", formatRate(rate))
 
 		if column > 0 && rate > fastestRate {
 			fastestPeer = column
@@ -278,6 +328,37 @@ func (r row) print() {
 		fmt.Printf(" %6.2f", 1000*seconds)
 	}
 	fmt.Println(" |")
+}
+
+// formatRate rounds a rate to a whole number, unless that would leave only one digit.
+func formatRate(rate float64) string {
+	if rate < 10 {
+		return fmt.Sprintf("%.1f", rate)
+	}
+	return fmt.Sprintf("%.0f", rate)
+}
+
+// printCosts writes a table of each server's CPU time and memory.
+func (t *table) printCosts(columns ...string) {
+	printHeadings("CPU ms for an operation", columns)
+	fmt.Printf("\n|---|%s\n", strings.Repeat("---:|", len(columns)))
+
+	for _, r := range t.rows {
+		fmt.Printf("| %-35s |", r.name)
+		for _, results := range r.results {
+			seconds := median(len(results), func(round int) float64 { return results[round].cpu.Seconds() })
+			fmt.Printf(" %12.2f |", 1000*seconds)
+		}
+		fmt.Println()
+	}
+
+	fmt.Printf("| %-35s |", "peak memory, MB")
+	for _, column := range columns {
+		fmt.Printf(" %12d |", t.memory[column]/1e6)
+	}
+	fmt.Println()
+
+	fmt.Println("\nCPU time and peak resident memory are sums over all processes on all nodes.")
 }
 
 // printTraffic writes a table of the bytes that each node of two clusters has sent in all rounds.

@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"strings"
+
+	"pier/test/kit/testca"
 )
 
 // program describes how to run a registry.
@@ -19,7 +21,11 @@ type program struct {
 	tokens tokenSource
 	// readOnly is set if the registry doesn't accept pushes.
 	readOnly bool
+	// minioCA issues the certificate of the MinIO servers that hold the registry's data. It is nil without MinIO.
+	minioCA *testca.Pair
 }
+
+func (p program) isOnMinIO() bool { return p.minioCA != nil }
 
 // layout describes the nodes of a registry. The first node of a cluster is its leader.
 type layout struct {
@@ -30,29 +36,29 @@ type layout struct {
 	onlyFirst bool
 }
 
-var singleNode = layout{nodes: 1}
+var (
+	singleNode = layout{nodes: 1}
+	threeNodes = layout{nodes: 3}
+)
 
 // programs returns Pier, followed by the programs to compare it with, all with TLS and tokens. If old is the path of an
-// earlier build, Pier is compared with that build. If old is empty, Pier is compared with the other registries.
+// earlier build, Pier is compared with that build. If old is empty, Pier is compared with the other registries, and the
+// layout must be singleNode or threeNodes.
 func (k keys) programs(pier, old string, nodes layout) []program {
 	if old != "" {
 		return k.builds(pier, old, nodes)
 	}
 
-	current := k.pier("pier", pier, nodes)
-
-	// The other registries have a single address, so Pier gets its requests at a single node too.
-	current.onlyFirst = true
-
 	// No registry logs requests.
+	current := k.pier("pier", pier, nodes)
 	current.start += " --access-log=false"
 
-	distribution := k.distribution(`log: {level: warn, accesslog: {disabled: true}},
-		auth: {token: {realm: 'https://$ADDR/token', service: ` + tokenService + `, issuer: ` + tokenService + `,
-			rootcertbundle: $KEYS/ca}}`)
-	distribution.tokens = k.signToken
-
-	return []program{current, distribution, k.zot("zot", false), k.zot("zot-commit", true)}
+	if nodes == threeNodes {
+		withRedirects := k.distributionOnMinIO("redirect-on", true)
+		withoutRedirects := k.distributionOnMinIO("redirect-off", false)
+		return []program{current, withRedirects, withoutRedirects}
+	}
+	return []program{current, k.distributionWithTokens(), k.zot("zot", false), k.zot("zot-commit", true)}
 }
 
 // builds returns Pier and, unless old is empty, its earlier build.
@@ -98,6 +104,15 @@ func (k keys) zot(name string, commit bool) program {
 		exec "$BINARY" serve config.json`, commit, tokenService)
 
 	return program{name: name, binary: "zot", start: script, layout: singleNode, ca: k.ca.PEM(), tokens: k.signToken}
+}
+
+// distributionWithTokens returns distribution with TLS and tokens, and without request logging.
+func (k keys) distributionWithTokens() program {
+	p := k.distribution(`log: {level: warn, accesslog: {disabled: true}},
+		auth: {token: {realm: 'https://$ADDR/token', service: ` + tokenService + `, issuer: ` + tokenService + `,
+			rootcertbundle: $KEYS/ca}}`)
+	p.tokens = k.signToken
+	return p
 }
 
 // distribution is like distributionWith, but turns on TLS.

@@ -45,12 +45,21 @@ type server struct {
 	http *http.Client
 }
 
-// member is the process of one node.
+// member is one node of a server.
 type member struct {
-	url string
-	pid int
+	url, ip string
+	// pid is the registry's process. minioPID is the MinIO server on the same node, or 0 if there is none.
+	pid, minioPID int
 	// disk is the path at which this process can reach the file system in the node's mount namespace.
 	disk string
+}
+
+// pids returns all processes of the node.
+func (m member) pids() []int {
+	if m.minioPID == 0 {
+		return []int{m.pid}
+	}
+	return []int{m.pid, m.minioPID}
 }
 
 // url returns the base URL of one of the server's nodes, round-robin.
@@ -85,14 +94,20 @@ func start(ctx context.Context, p program, dir string, claim *ports.Claim) (*ser
 	}
 
 	s := newServer(p)
-	exited := make(chan error, p.nodes)
+	exited := make(chan error, 2*p.nodes) // A node has up to two processes.
 	for i := range p.nodes {
 		if err := s.startNode(ctx, dir, nodePorts, i, exited); err != nil {
 			return nil, err
 		}
 	}
 
-	if err := s.waitReady(ctx, exited); err != nil {
+	if p.isOnMinIO() {
+		if err := s.startMinIO(ctx, dir, exited); err != nil {
+			return nil, fmt.Errorf("%w; see the logs in %s", err, dir)
+		}
+	}
+
+	if err := s.waitUntil(ctx, s.checkReady, exited); err != nil {
 		return nil, fmt.Errorf("%w; see the logs in %s", err, dir)
 	}
 	return s, nil
@@ -131,13 +146,7 @@ func (s *server) startNode(ctx context.Context, dir string, nodePorts []int, i i
 		join = append(join, link(port).nodeIP()+":7000")
 	}
 
-	disk := filepath.Join(dir, s.name+"-"+nodeName(i))
-	log, err := os.Create(disk + ".log")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = log.Close() }()
-
+	disk := s.mountPoint(dir, i)
 	address := fmt.Sprintf("%s:%d", ip, port)
 	cmd := exec.CommandContext(ctx, "sh", "-c", script+s.start)
 	cmd.Env = append(os.Environ(),
@@ -150,13 +159,10 @@ func (s *server) startNode(ctx context.Context, dir string, nodePorts []int, i i
 		"NODE="+nodeName(i),
 		"JOIN="+strings.Join(join, ","),
 	)
-	cmd.Stdout = log
-	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: namespaces, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
+	if err := startLogged(cmd, disk+".log", exited); err != nil {
 		return fmt.Errorf("start %s: %w", s.name, err)
 	}
-	go func() { exited <- cmd.Wait() }()
 
 	scheme := "http://"
 	if s.ca != "" {
@@ -165,19 +171,43 @@ func (s *server) startNode(ctx context.Context, dir string, nodePorts []int, i i
 
 	pid := cmd.Process.Pid
 	disk = filepath.Join("/proc", fmt.Sprint(pid), "root", disk)
-	s.members = append(s.members, member{url: scheme + address, pid: pid, disk: disk})
+	s.members = append(s.members, member{url: scheme + address, ip: ip, pid: pid, disk: disk})
 	return nil
 }
 
 func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 
-// waitReady polls the server until checkReady succeeds, for up to two minutes.
-func (s *server) waitReady(ctx context.Context, exited <-chan error) error {
+// mountPoint returns the path of the ith node's disk, as that node sees it.
+func (s *server) mountPoint(dir string, i int) string {
+	return filepath.Join(dir, s.name+"-"+nodeName(i))
+}
+
+// startLogged starts a command that writes its output to a new file. When the process ends, the result is sent to
+// exited.
+func startLogged(cmd *exec.Cmd, logPath string, exited chan<- error) error {
+	log, err := os.Create(logPath)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = log.Close() }()
+
+	cmd.Stdout = log
+	cmd.Stderr = log
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+
+	go func() { exited <- cmd.Wait() }()
+	return nil
+}
+
+// waitUntil polls the starting server until check succeeds, for up to two minutes.
+func (s *server) waitUntil(ctx context.Context, check func(context.Context) error, exited <-chan error) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 
 	for {
-		err := s.checkReady(ctx)
+		err := check(ctx)
 		if err == nil {
 			return nil
 		}
@@ -192,16 +222,19 @@ func (s *server) waitReady(ctx context.Context, exited <-chan error) error {
 	}
 }
 
-// checkReady succeeds if the server accepts uploads or, if it is read-only, responds. In a cluster, it also makes the
-// first node the leader, so that the nodes of two builds have the same roles.
+// checkReady succeeds if the server accepts uploads or, if it is read-only, responds. In a Pier cluster, it also makes
+// the first node the leader, so that the nodes of two builds have the same roles.
 func (s *server) checkReady(ctx context.Context) error {
 	if s.readOnly {
 		_, _, err := s.client().Want(http.StatusOK, http.MethodGet, "/v2/", nil)
 		return err
 	}
 
-	if _, err := s.client().StartUpload("ready"); err != nil || s.nodes == 1 {
+	if _, err := s.client().StartUpload("ready"); err != nil {
 		return err
+	}
+	if s.nodes == 1 || s.isOnMinIO() {
+		return nil
 	}
 
 	for _, m := range s.members {
@@ -242,15 +275,17 @@ func (s *server) flush() error {
 	return nil
 }
 
-// cpu returns the CPU time that each node has used so far.
+// cpu returns the CPU time that the processes of each node have used so far.
 func (s *server) cpu() ([]time.Duration, error) {
-	var times []time.Duration
-	for _, m := range s.members {
-		used, err := process.CPUTime(m.pid)
-		if err != nil {
-			return nil, err
+	times := make([]time.Duration, len(s.members))
+	for i, m := range s.members {
+		for _, pid := range m.pids() {
+			used, err := process.CPUTime(pid)
+			if err != nil {
+				return nil, err
+			}
+			times[i] += used
 		}
-		times = append(times, used)
 	}
 	return times, nil
 }
@@ -275,11 +310,32 @@ func (s *server) peakMemory() (int64, error) {
 	return highest, nil
 }
 
+// totalPeakMemory adds up the peak resident memory of all processes on all nodes, in bytes.
+func (s *server) totalPeakMemory() (int64, error) {
+	var sum int64
+	for _, m := range s.members {
+		for _, pid := range m.pids() {
+			peak, err := process.ProcBytes(pid, "status", "VmHWM")
+			if err != nil {
+				return 0, err
+			}
+			sum += peak
+		}
+	}
+	return sum, nil
+}
+
+// idleInterval is how long a process must use less than 5% of a core to count as idle.
+const idleInterval = 100 * time.Millisecond
+
 // settledCPU waits until the server has finished its background work, such as replicating layers, and then returns the
-// CPU time of each node. A node counts as idle when it uses less than 5% of a core.
+// CPU time of each node.
 func (s *server) settledCPU() ([]time.Duration, error) {
 	for _, m := range s.members {
-		if _, err := process.WaitIdle(context.Background(), m.pid, 100*time.Millisecond); err != nil {
+		if _, err := process.WaitIdle(context.Background(), m.pid, idleInterval); err != nil {
+			return nil, err
+		}
+		if err := m.settleMinIO(); err != nil {
 			return nil, err
 		}
 	}

@@ -105,7 +105,8 @@ func (k keys) signToken(_ *ociclient.Client, repo string) (string, error) {
 
 var repositoryInPath = regexp.MustCompile(`^/v2/(.+)/(?:blobs|manifests)/`)
 
-// tokenTransport adds a token to each request for a repository. It is safe for concurrent use.
+// tokenTransport adds a token to each request for a repository. A request that was redirected to MinIO has another
+// path, and gets no token. A tokenTransport is safe for concurrent use.
 type tokenTransport struct {
 	next   http.RoundTripper
 	source func(repo string) (string, error)
