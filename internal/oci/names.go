@@ -1,6 +1,7 @@
 package oci
 
 import (
+	"encoding/hex"
 	"fmt"
 	"regexp"
 	"strings"
@@ -61,5 +62,9 @@ func ParseDigest(s string) (digest.Digest, error) {
 
 // MatchesDigest reports whether content has the digest d, which must be valid.
 func MatchesDigest(content []byte, d digest.Digest) bool {
-	return d.Algorithm().FromBytes(content) == d
+	// Algorithm.FromBytes would spend as much time on formatting the digest as on hashing a typical manifest.
+	hash := d.Algorithm().Hash()
+	hash.Write(content)
+
+	return hex.EncodeToString(hash.Sum(nil)) == d.Encoded()
 }
