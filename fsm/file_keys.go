@@ -270,7 +270,7 @@ func (h hash) digest() digest.Digest {
 		return ""
 	}
 
-	return digest.NewDigestFromEncoded(algorithms[h[0]], hex.EncodeToString([]byte(h[1:])))
+	return digest.Digest(string(algorithms[h[0]]) + ":" + hex.EncodeToString([]byte(h[1:])))
 }
 
 func digests(hashes []hash) []digest.Digest {
