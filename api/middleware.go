@@ -163,8 +163,13 @@ func (a *API) logAccess(info *request.Info, r *http.Request, elapsed time.Durati
 	if a.cfg.AccessLog == nil || a.isRoutine(info, r) {
 		return
 	}
+	if !a.cfg.AccessLog.Enabled(r.Context(), slog.LevelInfo) {
+		return
+	}
 
-	a.cfg.AccessLog.LogAttrs(r.Context(), slog.LevelInfo, "request",
+	// Logger.LogAttrs would walk the stack for every request, to find a source line that the log doesn't show.
+	record := slog.NewRecord(time.Now(), slog.LevelInfo, "request", 0)
+	record.AddAttrs(
 		slog.String("request", info.ID),
 		slog.String("method", request.KnownMethod(r)),
 		slog.String("path", apierr.OneLine(r.URL.Path)),
@@ -178,6 +183,7 @@ func (a *API) logAccess(info *request.Info, r *http.Request, elapsed time.Durati
 		traceAttr(r),
 		refusalAttrs(info, r),
 	)
+	_ = a.cfg.AccessLog.Handler().Handle(r.Context(), record)
 }
 
 // isMonitoring reports whether a request is a probe, a scrape or another node's check. These come so often that a
