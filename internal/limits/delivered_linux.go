@@ -15,7 +15,17 @@ import (
 func Delivered(c net.Conn) int64 { return int64(tcpInfo(c).Bytes_acked) }
 
 // Unsent returns how many bytes the kernel has accepted for c, but has yet to send. It returns 0 if that is unknown.
-func Unsent(c net.Conn) int64 { return int64(tcpInfo(c).Notsent_bytes) }
+func Unsent(c net.Conn) int64 {
+	// A node asks after every download of a layer, and this request is cheaper than tcpInfo.
+	var unsent uint32
+	withSocket(c, func(fd uintptr) {
+		if count, err := unix.IoctlGetUint32(int(fd), unix.SIOCOUTQNSD); err == nil {
+			unsent = count
+		}
+	})
+
+	return int64(unsent)
+}
 
 // Undelivered returns how many bytes the given peers of a TCP listener have yet to acknowledge, or 0 if that is
 // unknown. Unlike Unsent, it covers closed connections, whose last bytes the kernel is still sending.
@@ -64,22 +74,26 @@ func LastAcknowledged(c net.Conn) time.Time {
 // tcpInfo returns the kernel's statistics of a connection, or the zero value unless c is an open TCP connection.
 func tcpInfo(c net.Conn) unix.TCPInfo {
 	var result unix.TCPInfo
-
-	tcp, ok := c.(syscall.Conn)
-	if !ok {
-		return result
-	}
-
-	raw, err := tcp.SyscallConn()
-	if err != nil {
-		return result
-	}
-
-	_ = raw.Control(func(fd uintptr) {
+	withSocket(c, func(fd uintptr) {
 		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
 			result = *info
 		}
 	})
 
 	return result
+}
+
+// withSocket calls use with the file descriptor of c. It does nothing unless c is an open socket.
+func withSocket(c net.Conn, use func(fd uintptr)) {
+	socket, ok := c.(syscall.Conn)
+	if !ok {
+		return
+	}
+
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return
+	}
+
+	_ = raw.Control(use)
 }
