@@ -55,6 +55,13 @@ func (s *Scans) newFindings(
 		return nil, IgnoreUnknown(err)
 	}
 
+	// A small manifest can name a large report, and each comparison holds all findings of the image.
+	turn, err := s.gate.inspections.Acquire(ctx, caller.Source, 1, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer caller.EndTurn(turn)
+
 	comparison, err := s.reports.Compare(ctx, cmd.Repo, arrival)
 	if err != nil {
 		return nil, documentUnavailable(err)

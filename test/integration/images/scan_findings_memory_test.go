@@ -1,0 +1,78 @@
+package images_test
+
+import (
+	"bytes"
+	"context"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/fsm"
+	"pier/images"
+	"pier/images/propose"
+	"pier/test/kit/image"
+)
+
+// pausingContext stops each push inside the comparison of its report, until resume is closed.
+type pausingContext struct {
+	context.Context
+	paused atomic.Int32
+	resume chan struct{}
+}
+
+func (c *pausingContext) Value(key any) any {
+	if bytes.Contains(debug.Stack(), []byte("report.(*Reader).Compare")) {
+		c.paused.Add(1)
+		<-c.resume
+	}
+	return c.Context.Value(key)
+}
+
+// reportPush uploads a unique report about an image in "app", and returns a function that pushes its manifest.
+func (r registry) reportPush(subject v1.Descriptor) func(context.Context, propose.Caller) {
+	config := image.RandomConfig()
+	report := image.NewBlob(grypeType, reportWith("CVE-2026-1:Critical"))
+	for _, blob := range []image.Blob{config, report} {
+		r.PushBlob(r.Nodes[0], "app", blob.Body)
+	}
+
+	manifest := image.Manifest{
+		ArtifactType: grypeType, Config: config.Descriptor, Layers: image.Descriptors(report), Subject: &subject,
+	}.Build()
+
+	return func(ctx context.Context, caller propose.Caller) {
+		ref := images.Reference{Repo: "app", Digest: manifest.Digest}
+		if _, err := r.all.Manifests.Put(ctx, caller, ref, images.Push{Body: manifest.Body}); err != nil {
+			r.Errorf("the push of a report by %s = %v, want success", caller.Name, err)
+		}
+	}
+}
+
+// Each comparison holds all findings of an image, so hundreds at once would exhaust a node's memory.
+func TestOneClientComparesOnlyFourReportsAtATime(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		r.Propose(fsm.Finalize{To: fsm.Level})
+		subject := r.Describe("app", r.push("1"))
+
+		pausing := &pausingContext{Context: ctx, resume: make(chan struct{})}
+
+		var pushes sync.WaitGroup
+		for range 10 {
+			push := r.reportPush(subject)
+			pushes.Go(func() { push(pausing, propose.Internal("a flood")) })
+		}
+
+		synctest.Wait()
+		if got := pausing.paused.Load(); got != 4 {
+			r.Errorf("%d of one client's 10 reports are being compared, want 4", got)
+		}
+
+		r.reportPush(subject)(ctx, propose.Internal("another client"))
+		close(pausing.resume)
+		pushes.Wait()
+	})
+}
