@@ -32,7 +32,7 @@ func (h *base) getCatalog(
 		return catalog{Repositories: repos}, "", nil
 	}
 
-	isListed := h.newCatalogFilter()
+	isListed := h.newCatalogFilter(s)
 	err = s.EachRepository(r.Context(), "", p.after, func(repo oci.Repo) (bool, error) {
 		if listed, err := isListed(repo); !listed {
 			return true, err
@@ -51,7 +51,7 @@ func (h *base) getCatalog(
 }
 
 // newCatalogFilter returns a function that tells the repositories with images from the empty ones, for one page.
-func (h *base) newCatalogFilter() func(oci.Repo) (bool, error) {
+func (h *base) newCatalogFilter(s *httpguard.Session) func(oci.Repo) (bool, error) {
 	inUseLists := sync.OnceValues(func() ([]images.InUseList, error) { return images.InUseLists(h.state) })
 	budget := maxExaminedPerPage
 
@@ -66,6 +66,10 @@ func (h *base) newCatalogFilter() func(oci.Repo) (bool, error) {
 			return err == nil, err
 		}
 		budget--
+
+		if !s.SeesInUse() {
+			return false, nil
+		}
 
 		// An image that is in use outlasts the deletion of its tag, and an import has to find it.
 		lists, err := inUseLists()

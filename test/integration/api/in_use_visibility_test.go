@@ -22,6 +22,8 @@ func TestOnlyCallersWhoHaveLoggedInSeeThatAnImageIsInUse(t *testing.T) {
 		untagged := f.pushCritical("app", "3").String()
 		f.push("app", "3")
 		f.push("app", "4")
+		deleted := f.push("emptied", "1").String()
+		f.Want(f.Do("DELETE", "/v2/emptied/manifests/1", nil), 202, "")
 
 		f.User("root")
 		f.User("alice")
@@ -31,7 +33,7 @@ func TestOnlyCallersWhoHaveLoggedInSeeThatAnImageIsInUse(t *testing.T) {
 			"/-/security", "/-/security?tab=unscanned", "/-/security?tab=unsigned", "/-/security?tab=namespaces",
 			"/-/vulnerability?id=CVE-2026-1234", "/-/find?text=flask", "/", "/app", "/app:2", "/app@" + untagged,
 			client.Prefix + "/tags?repository=app&in_use=true", client.Prefix + "/images/preview?repository=app",
-			client.Prefix + "/why?repository=app&tag=2", client.Prefix + "/why?digest=" + running,
+			client.Prefix + "/why?repository=app&tag=2", client.Prefix + "/why?digest=" + running, "/v2/_catalog",
 		}
 
 		var anonymous struct{ Token string }
@@ -43,7 +45,7 @@ func TestOnlyCallersWhoHaveLoggedInSeeThatAnImageIsInUse(t *testing.T) {
 		read := func() (pages []string) {
 			for _, path := range paths {
 				answer := f.Do("GET", path, nil)
-				if strings.Contains(path, "/why") {
+				if strings.Contains(path, "/why") || path == "/v2/_catalog" {
 					answer = f.Do("GET", path, nil, token)
 				}
 				pages = append(pages, string(f.Want(answer, 200, "").Content))
@@ -53,7 +55,8 @@ func TestOnlyCallersWhoHaveLoggedInSeeThatAnImageIsInUse(t *testing.T) {
 
 		read() // The first requests have the reports read.
 		before := read()
-		list := map[string]any{"name": "prod-seoul", "images": []string{"app:2", "app:4", "app@" + untagged}}
+		inUse := []string{"app:2", "app:4", "app@" + untagged, "emptied@" + deleted}
+		list := map[string]any{"name": "prod-seoul", "images": inUse}
 		payAndShop(f).post(200, "root", client.SetInUse.Path, list)
 
 		for i, page := range read() {
