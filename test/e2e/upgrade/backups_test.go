@@ -145,7 +145,7 @@ func createLevel4Records(t *testing.T, n *process.Node) {
 var level5Records = map[string]string{
 	"image ls --untagged kept/app -o json": "former_tag latest since",
 	"policy ls -o json":                    "expiring/** keep_untagged",
-	"signer ls":                            "hardware",
+	"policy signer ls":                     "hardware",
 	"webhook ls -o json":                   "security image.vulnerable",
 }
 
@@ -160,7 +160,7 @@ func createLevel5Records(t *testing.T, n *process.Node, robot login) {
 
 	key := filepath.Join(t.TempDir(), "rsa.pub")
 	must(t, os.WriteFile(key, []byte(cosign.NewRSAKey().Public()), 0o600))
-	change(t, n, "", "signer add hardware --key "+key)
+	change(t, n, "", "policy signer add hardware --key "+key)
 
 	change(t, n, "", "webhook add security http://127.0.0.1:1 --registry registry.example.org --type image.vulnerable")
 	wantRecords(t, n, level5Records, map[string]string{"audit events -o json": "image.vulnerable CVE-2099-1"})
