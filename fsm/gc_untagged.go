@@ -178,8 +178,9 @@ func (c *change) hasLastingParent(it item) bool {
 }
 
 // takeOverPlatforms removes the records of the manifests that an index lists. Clients push the platforms by digest
-// before the index, so it turns out only now that they are no images of their own. An index that the rule won't
-// cover takes over only the parts of its own push, or anyone who may push could have images removed along with it.
+// before the index, so it turns out only now that they are no images of their own. Only an index with a tag of its
+// own takes over protected images from other pushes. Any other index may lose its protection without a deletion, so
+// anyone who may push could have images removed along with it.
 func (c *change) takeOverPlatforms(index item) {
 	summary, err := decodeSummary(c.get(tableManifests, index.repo.key(index.name)))
 	c.noteError(err)
@@ -191,13 +192,19 @@ func (c *change) takeOverPlatforms(index item) {
 	c.getRecord(tableManifests, index.repo.key(index.name), &manifest)
 
 	own, _ := c.untaggedRecord(index)
-	isImage := (own.IsCovered || hasOwnTag(c.tx, index)) && !isAttachment(manifest) && manifest.Role == roleImage
+	isImage := !isAttachment(manifest) && manifest.Role == roleImage
+	isTaggedImage := isImage && hasOwnTag(c.tx, index)
 
 	for _, h := range manifest.Needs {
 		platform := manifestItem(index.repo, h)
 
 		rec, found := c.untaggedRecord(platform)
-		if found && rec.Cause != Replaced && (isImage || c.isPartOfThisPush(platform)) {
+		if !found || rec.Cause == Replaced {
+			continue
+		}
+
+		isRescued := isImage && own.IsCovered && !rec.IsCovered
+		if isTaggedImage || isRescued || c.isPartOfThisPush(platform) {
 			c.forgetUntagged(platform)
 		}
 	}

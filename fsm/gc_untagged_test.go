@@ -295,7 +295,6 @@ func TestUntaggedImagesExpireUntilTheFinalization(t *testing.T) {
 	}
 }
 
-// Someone who may only push must not be able to end the protection of an image.
 func TestPushByDigestRescuesThePlatformOfADeletedTag(t *testing.T) {
 	f := newUntaggedFixture(t, Level)
 	platform := f.image()
@@ -331,6 +330,7 @@ func TestPlatformWithAFormerTagIsListedOnceNoTagLeadsToIt(t *testing.T) {
 	}
 }
 
+// Someone who may only push must not be able to end the protection of an image.
 func TestPushTakesNoEarlierImageAlong(t *testing.T) {
 	attackers := map[string]func(f *untaggedFixture, cmd Command){
 		"another user": func(f *untaggedFixture, cmd Command) {
@@ -354,6 +354,17 @@ func TestPushTakesNoEarlierImageAlong(t *testing.T) {
 			attack(f, f.existing(attached.Digest))
 			f.statement(sigTag(other))
 
+			// These indexes are images when they are pushed, and only afterwards turn out to be parts of an attachment.
+			tagged := index("a", oci.TypeOCIManifest, these(victim, other))
+			attack(f, tagged)
+			tagged.Tags = []oci.Tag{sigTag(other)}
+			attack(f, tagged)
+
+			inner := index("a", oci.TypeOCIManifest, these(other, victim))
+			attack(f, inner)
+			attack(f, index("a", oci.TypeOCIIndex, these(inner.Digest), sigTag(other)))
+			f.statement(sigTag(other))
+
 			cache := index("a", oci.TypeBuildCacheConfig, these(victim), "cache")
 			attack(f, cache)
 			f.cache("cache")
@@ -361,7 +372,7 @@ func TestPushTakesNoEarlierImageAlong(t *testing.T) {
 			attack(f, ImportManifest{Put: f.existing(victim), Cause: TagDeleted})
 
 			f.pass(afterUndo)
-			f.expect("after the undo period", these(victim), these(attached.Digest, cache.Digest))
+			f.expect("after the undo period", these(victim), these(attached.Digest, tagged.Digest, inner.Digest, cache.Digest))
 		})
 	}
 }
