@@ -14,7 +14,7 @@ import (
 // causeNames holds the value of model.Origin.Cause for each Cause. Clients send these values, so they never change.
 var causeNames = []string{
 	Replaced:       model.CauseReplaced,
-	PushedByDigest: "pushed-by-digest",
+	PushedByDigest: model.CausePushedByDigest,
 	TagDeleted:     "tag-deleted",
 	IndexRemoved:   "index-removed",
 }

@@ -79,12 +79,8 @@ func (r *repository) copyUntagged(ctx context.Context, attachments []Image) {
 	var group errgroup.Group
 	group.SetLimit(imagesAtOnce)
 	for _, image := range slices.Concat(r.selected, untagged) {
-		if !r.needsKeeping(image) {
-			continue
-		}
-
 		group.Go(func() error {
-			if err := r.keep(ctx, image); err != nil {
+			if err := r.protect(ctx, image); err != nil {
 				r.finish(ctx, Outcome{Name: image.nameIn(r.displayName()), Err: err})
 			}
 			return nil
@@ -103,19 +99,34 @@ func (r *repository) noteOrigins(images []Image) {
 	}
 }
 
-// needsKeeping reports whether an image has been copied, and has to be pinned.
-func (r *repository) needsKeeping(image Image) bool {
-	if image.Tag != "" || image.Expires || image.Err != nil {
-		return false
+// protect gives a copied image the protection that it has at the source.
+func (r *repository) protect(ctx context.Context, image Image) error {
+	if r.needsKeeping(image) {
+		return r.keep(ctx, image)
 	}
 
-	isCopied := r.complete.has(image.Digest) && r.manifests.get(image.Digest) == nil
-	isPart := image.discovered && r.parts.has(image.Digest) && !image.outlastsIndexes()
-	return isCopied && !isPart
+	// The destination takes such an image for a mere platform of the index that is copied after it.
+	isListed := r.parts.has(image.Digest) && image.Origin.Cause == model.CausePushedByDigest
+	if isListed && r.isCopiedWithoutTag(image) {
+		return r.pushAgain(ctx, image, false)
+	}
+	return nil
 }
 
-// outlastsIndexes reports whether the source keeps an image for the sake of its former tag, even if an index lists it.
-func (i Image) outlastsIndexes() bool { return !i.Expires && i.Origin.Cause == model.CauseReplaced }
+// needsKeeping reports whether an image has been copied, and has to be pinned.
+func (r *repository) needsKeeping(image Image) bool {
+	isPart := image.discovered && r.parts.has(image.Digest) && !image.outlastsIndexes()
+	return r.isCopiedWithoutTag(image) && !image.Expires && !isPart
+}
+
+func (r *repository) isCopiedWithoutTag(image Image) bool {
+	return image.Tag == "" && image.Err == nil && r.complete.has(image.Digest) && r.manifests.get(image.Digest) == nil
+}
+
+// outlastsIndexes reports whether the source keeps an image for its own sake, even if an index lists it.
+func (i Image) outlastsIndexes() bool {
+	return !i.Expires && (i.Origin.Cause == model.CauseReplaced || i.Origin.Cause == model.CausePushedByDigest)
+}
 
 // noteParts records the manifests that live as long as another one: the entries of an index, and referrers.
 func (r *repository) noteParts(m manifest) {
@@ -138,20 +149,28 @@ func (r *repository) noteFallbackIndex(m manifest) {
 	}
 }
 
-// keep protects a copied image from garbage collection, and counts the image.
-func (r *repository) keep(ctx context.Context, image Image) error {
-	if !r.dryRun {
-		m, err := r.loadDigest(ctx, image.Digest, true)
-		if err != nil {
-			return err
-		}
+// pushAgain pushes a copied image by its digest, except in a dry run. With pin, garbage collection will keep the image
+// whatever the destination's rules say.
+func (r *repository) pushAgain(ctx context.Context, image Image, pin bool) error {
+	if r.dryRun {
+		return nil
+	}
 
-		push := m.push()
-		push.Keep = true
-		push.Sparse = r.partial != NoPartialImages
-		if err := r.to.PushManifest(ctx, r.destName, push); err != nil {
-			return err
-		}
+	m, err := r.loadDigest(ctx, image.Digest, true)
+	if err != nil {
+		return err
+	}
+
+	push := m.push()
+	push.Keep = pin
+	push.Sparse = r.partial != NoPartialImages
+	return r.to.PushManifest(ctx, r.destName, push)
+}
+
+// keep pins a copied image, and counts it.
+func (r *repository) keep(ctx context.Context, image Image) error {
+	if err := r.pushAgain(ctx, image, true); err != nil {
+		return err
 	}
 
 	if _, isDirectory := r.from.(*distribution); isDirectory && image.discovered && !image.wasTagged {

@@ -80,8 +80,13 @@ type Origin struct {
 	FormerTag string `json:"former_tag,omitempty"`
 }
 
-// CauseReplaced is the Origin.Cause of an image whose last tag has moved to another image.
-const CauseReplaced = "replaced"
+// These are the values of Origin.Cause for which the keep-untagged rule keeps an image.
+const (
+	// CauseReplaced means that the image's last tag has moved to another image.
+	CauseReplaced = "replaced"
+	// CausePushedByDigest means that the image was pushed without a tag.
+	CausePushedByDigest = "pushed-by-digest"
+)
 
 // ErrOriginIgnored means that a registry has stored a manifest, but without its Origin.
 var ErrOriginIgnored = errors.New("the registry didn't record how the image became untagged")

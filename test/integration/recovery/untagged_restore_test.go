@@ -137,6 +137,48 @@ func TestRestoredRepositoryKeepsOnlyWhatTheRuleKept(t *testing.T) {
 	}
 }
 
+// The copy of the index arrives after that of its platform, and must not take the platform over.
+func TestCopiesKeepAPlatformThatWasPushedByDigestAfterItsTagWasDeleted(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		x := c.Nodes[0]
+
+		rescued := harness.NewImage("app", "", 100)
+		rescued.Tag = rescued.Digest.String()
+		c.Must(x.Push(rescued))
+
+		platform := image.NewBlob(oci.TypeOCIManifest, rescued.Manifest)
+		putManifest(c, "app", "deleted", image.Index{Manifests: image.Descriptors(platform)}.Build())
+		_, _, err := x.Want(http.StatusAccepted, "DELETE", "/v2/app/manifests/deleted", nil)
+		c.Must(err)
+		c.Must(x.Push(rescued))
+
+		saved, point := backUpToDir(c, t.TempDir())
+		_, err = saved.RestoreRepositories(t.Context(), point, "app", "restored", x.Control(), noProgress)
+		c.Must(err)
+
+		source, err := transfer.Open(t.Context(), x.URL(), transfer.OpenOptions{Dial: c.DialContext})
+		c.Must(err)
+		defer func() { c.Must(source.Close()) }()
+
+		importAs := func(name string) {
+			options := transfer.Options{Selection: transfer.Selection{Patterns: []string{"app"}, As: name}}
+			_, err := transfer.Copy(t.Context(), source, x.Control(), options)
+			c.Must(err)
+		}
+		importAs("forever")
+		c.Must(client.SetPolicy.Run(t.Context(), x.Control(), client.Policy{Pattern: "app", KeepUntagged: "30d"}))
+		importAs("limited")
+
+		collectNow(c)
+		for _, repo := range []oci.Repo{"app", "restored", "forever", "limited"} {
+			if _, err := x.State().StatManifest(repo, rescued.Digest); err != nil {
+				t.Errorf("the platform in %s after a garbage collection: %v, want it kept", repo, err)
+			}
+		}
+	})
+}
+
 func TestRestoreBeforeTheFinalizationSaysThatImagesExpire(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := startAtLevel(t, fsm.UntaggedLevel-1)
