@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/pattern"
 )
 
 // While a platform is tagged, pinned, in use, recently pulled or kept by the keep-untagged rule, or the loss of its tag
@@ -37,7 +37,7 @@ type buildKeeper struct {
 	platforms map[Reference]searchResult
 	// spent is how long the searches have taken, and spentByTeam divides that time by top-level namespace.
 	spent       time.Duration
-	spentByTeam map[string]time.Duration
+	spentByTeam map[pattern.Namespace]time.Duration
 }
 
 // searchResult holds the results of Builds.borrowedBy.
@@ -50,7 +50,7 @@ func (b *Builds) newKeeper() *buildKeeper {
 	return &buildKeeper{
 		builds:      b,
 		platforms:   make(map[Reference]searchResult),
-		spentByTeam: make(map[string]time.Duration),
+		spentByTeam: make(map[pattern.Namespace]time.Duration),
 	}
 }
 
@@ -116,7 +116,7 @@ func (k *buildKeeper) search(ctx context.Context, platform Reference) searchResu
 		return found
 	}
 
-	team, _, _ := strings.Cut(string(platform.Repo), "/")
+	team := pattern.TopLevel(string(platform.Repo))
 	timeLeft := min(keeperTimeout-k.spent, keeperTimeoutPerTeam-k.spentByTeam[team])
 	if timeLeft <= 0 {
 		return searchResult{err: errKeeperTimeout}

@@ -16,11 +16,18 @@ import (
 	"pier/images/retention"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // retentionBatch is how many repositories or tags retention examines at a time. Pushes have to wait while a batch
 // of tags is deleted.
 const retentionBatch = 250
+
+// retentionTimePerTeam is how long one run may work on the repositories of a top-level namespace. The hourly run holds
+// up garbage collection and the retention of all other teams.
+const retentionTimePerTeam = 10 * time.Minute
+
+var errRetentionTimeout = errors.New("its namespace has used up its time in this run")
 
 // RetentionResult says what one run of the retention policies has done.
 type RetentionResult struct {
@@ -45,6 +52,11 @@ type retentionRun struct {
 
 	// silent names the nodes whose recent pulls are unknown, and ignored those whose pulls the run does without.
 	silent, ignored []string
+
+	// spentByTeam is how long the run has worked on each top-level namespace, and deadline is when the time of the
+	// current repository's namespace ends.
+	spentByTeam map[pattern.Namespace]time.Duration
+	deadline    time.Time
 }
 
 // apply deletes the tags that retention policies don't keep. A failure in one repository is logged, and doesn't stop
@@ -63,6 +75,8 @@ func (r *retentionRun) apply(ctx context.Context) error {
 	if err := r.step.checkState(ctx, r.state); err != nil {
 		return err
 	}
+
+	r.spentByTeam = make(map[pattern.Namespace]time.Duration)
 
 	after := r.step.Resume
 	for ctx.Err() == nil {
@@ -106,10 +120,7 @@ func (r *retentionRun) applyToBatch(ctx context.Context, repos []oci.Repo) error
 			return nil
 		}
 
-		err := r.applyTo(ctx, repo, lists)
-		for errors.Is(err, errPolicyChanged) {
-			err = r.applyTo(ctx, repo, lists)
-		}
+		err := r.applyInTime(ctx, repo, lists)
 		if r.total.Resume != "" || ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -121,6 +132,30 @@ func (r *retentionRun) applyToBatch(ctx context.Context, repos []oci.Repo) error
 			r.total.lastFailure = fmt.Errorf("repository %s: %w", repo, err)
 			r.logFailure(ctx, "can't apply the retention policy of a repository", err, "repository", repo)
 		}
+	}
+	return nil
+}
+
+// applyInTime applies retention to one repository, and charges the time to its team. It starts again if the policy
+// changes, but only once, because an owner can keep changing it.
+func (r *retentionRun) applyInTime(ctx context.Context, repo oci.Repo, lists []InUseList) error {
+	team := pattern.TopLevel(string(repo))
+	began := time.Now()
+	r.deadline = began.Add(retentionTimePerTeam - r.spentByTeam[team])
+
+	err := r.applyTo(ctx, repo, lists)
+	if errors.Is(err, errPolicyChanged) {
+		err = r.applyTo(ctx, repo, lists)
+	}
+
+	r.spentByTeam[team] += time.Since(began)
+	return err
+}
+
+// checkTime returns errRetentionTimeout if the team of the current repository has no time left.
+func (r *retentionRun) checkTime() error {
+	if time.Now().After(r.deadline) {
+		return errRetentionTimeout
 	}
 	return nil
 }
@@ -202,7 +237,7 @@ func (r *retentionRun) applyTo(ctx context.Context, repo oci.Repo, lists []InUse
 	if !rules.HasRetention() {
 		return nil
 	}
-	if err := r.checkPullsKnown(rules); err != nil {
+	if err := cmp.Or(r.checkPullsKnown(rules), r.checkTime()); err != nil {
 		return err
 	}
 
@@ -221,6 +256,9 @@ func (r *retentionRun) applyTo(ctx context.Context, repo oci.Repo, lists []InUse
 		if r.total.Deleted > deletedBefore && r.step.isOverAt(start.Add(deleting)) {
 			r.total.Resume = string(repo)
 			return nil
+		}
+		if err := r.checkTime(); err != nil {
+			return err
 		}
 		deletionStart := time.Now()
 
@@ -294,6 +332,9 @@ func (r *retentionRun) deleteExpired(ctx context.Context, plan retentionPlan, ba
 		}
 
 		if err := r.deleteTags(ctx, plan.repo, proposed, confirm); !errors.Is(err, errNeededAgain) {
+			return err
+		}
+		if err := r.checkTime(); err != nil {
 			return err
 		}
 	}

@@ -30,11 +30,13 @@ type retentionPlan struct {
 	holders []oci.Tag
 	// newestRank is the rank of the most recently pushed tag.
 	newestRank string
+	// isBuildCache remembers the manifests that the plan has decoded, which can have megabytes each.
+	isBuildCache func(digest.Digest) (bool, error)
 }
 
 // planRetention applies rules to the result of ReadForRetention. The plan takes over the memory of contents.Tags.
 func planRetention(repo oci.Repo, rules fsm.Policy, contents retention.Repository) retentionPlan {
-	plan := retentionPlan{repo: repo, rules: rules, expired: contents.Tags[:0]}
+	plan := retentionPlan{repo: repo, rules: rules, expired: contents.Tags[:0], isBuildCache: contents.IsBuildCache}
 	if len(contents.Tags) > 0 {
 		plan.newestRank = string(contents.Tags[0].Rank[:])
 	}
@@ -80,6 +82,7 @@ func (p retentionPlan) stillExpired(
 	if err != nil {
 		return nil, err
 	}
+	contents.IsBuildCache = p.isBuildCache
 
 	expiredRanks := make(map[oci.Tag][fsm.RankBytes]byte)
 	for i, decision := range retention.Decide(contents, rules) {
