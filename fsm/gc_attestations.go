@@ -78,7 +78,7 @@ func attestedPlatform(tx *bolt.Tx, repo repoID, h hash) hash {
 
 	// A large record fails to decode here, and is no attestation.
 	var manifest manifestRecord
-	if decode(record, &manifest) != nil || manifest.Subject == "" {
+	if decode(record, &manifest) != nil || !isAttachment(manifest) {
 		return ""
 	}
 	if !hasPrefix(tx, tableKinds, artifactTypeKey(repo, manifest.Subject, oci.TypeBuildAttestation, h)) {

@@ -166,14 +166,21 @@ func (c *change) noteStored(it item, tags []oci.Tag) {
 	c.takeOverPlatforms(it)
 }
 
-// hasLastingParent reports whether an index lists a manifest, and isn't merely waiting for its undo period to end. It
-// examines only the first few indexes, which is safe for the same reason as in hasOwnTag.
+// hasLastingParent reports whether a manifest is a platform of an image that has a tag, or whose tag has moved on. Such
+// an image has already taken the manifest over. hasLastingParent examines only the first few indexes, which is safe for
+// the same reason as in hasOwnTag.
 func (c *change) hasLastingParent(it item) bool {
 	keys := keysBelow[string](c.tx, tableNeeds, it.repo.key(it.name), maxExamined)
 
 	return slices.ContainsFunc(keys, func(k string) bool {
-		rec, found := c.untaggedRecord(manifestItem(it.repo, hash(k[createdBytes:])))
-		return !found || rec.IsCovered
+		parent := manifestItem(it.repo, hash(k[createdBytes:]))
+		if rec, _ := c.untaggedRecord(parent); rec.Cause != Replaced && !hasOwnTag(c.tx, parent) {
+			return false
+		}
+
+		var manifest manifestRecord
+		c.getRecord(tableManifests, parent.repo.key(parent.name), &manifest)
+		return isImageIndex(manifest)
 	})
 }
 
@@ -192,7 +199,7 @@ func (c *change) takeOverPlatforms(index item) {
 	c.getRecord(tableManifests, index.repo.key(index.name), &manifest)
 
 	own, _ := c.untaggedRecord(index)
-	isImage := !isAttachment(manifest) && manifest.Role == roleImage
+	isImage := isImageIndex(manifest)
 	isTaggedImage := isImage && hasOwnTag(c.tx, index)
 
 	for _, h := range manifest.Needs {
@@ -212,6 +219,11 @@ func (c *change) takeOverPlatforms(index item) {
 
 func isIndex(manifest manifestRecord) bool {
 	return manifest.MediaType == oci.TypeOCIIndex || manifest.MediaType == oci.TypeDockerList
+}
+
+// isImageIndex reports whether a manifest is an index that is neither a referrer nor a build cache.
+func isImageIndex(manifest manifestRecord) bool {
+	return isIndex(manifest) && manifest.Subject == "" && manifest.Role == roleImage
 }
 
 // isAttachment reports whether a manifest lives as long as its subject. If it also lists that subject as a child, it

@@ -377,6 +377,68 @@ func TestPushTakesNoEarlierImageAlong(t *testing.T) {
 	}
 }
 
+// Each of these manifests lists the image before it is pushed, and later disappears without a deletion.
+func TestPushByDigestProtectsAnImageWhateverListsIt(t *testing.T) {
+	for name, list := range map[string]func(victim, other digest.Digest) PutManifest{
+		"an attachment": func(victim, other digest.Digest) PutManifest {
+			return index("a", oci.TypeOCIManifest, these(victim), sigTag(other))
+		},
+		"an index without a tag": func(victim, _ digest.Digest) PutManifest {
+			return index("a", oci.TypeOCIManifest, these(victim))
+		},
+		"a build cache": func(victim, _ digest.Digest) PutManifest {
+			return index("a", oci.TypeBuildCacheConfig, these(victim), "cache")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newUntaggedFixture(t, Level)
+			victim, other := f.manifest("c", "l", ""), f.image("t")
+			byMallory := func(cmd Command) { f.must(Guarded{Access: AnyAccess, By: "mallory", Command: cmd}) }
+
+			parent := list(victim.Digest, other)
+			f.must(ImportManifest{Put: victim, Cause: TagDeleted})
+			byMallory(parent)
+			f.put(victim)
+
+			if len(parent.Tags) == 0 {
+				parent.Tags = []oci.Tag{sigTag(other)}
+				byMallory(RestoreManifest{Repo: "a", Digest: parent.Digest, Tags: parent.Tags})
+			}
+			f.statement(parent.Tags[0])
+
+			f.pass(afterUndo)
+			f.expect("after the undo period", these(victim.Digest), these(parent.Digest))
+		})
+	}
+}
+
+func TestIndexThatListsItsSubjectIsNoAttestation(t *testing.T) {
+	f := newUntaggedFixture(t, Level)
+	victim, platform := f.image(), f.image()
+
+	attest := func(put PutManifest) digest.Digest {
+		fields := fmt.Appendf(nil, `{"artifactType":%q,"subject":{"mediaType":%q,"digest":%q,"size":1},`,
+			oci.TypeBuildAttestation, oci.TypeOCIManifest, platform)
+		put.Body = append(fields, put.Body[1:]...)
+		put.Digest = digest.FromBytes(put.Body)
+
+		f.must(Guarded{Access: AnyAccess, By: "mallory", Command: put})
+		return put.Digest
+	}
+
+	f.put(index("a", oci.TypeOCIManifest, these(platform, attest(f.manifest("c", "l", ""))), "build"))
+	list := attest(index("a", oci.TypeOCIManifest, these(platform, victim), "t"))
+	f.image("t")
+
+	for deletion, err := range f.LeftoverAttestations(afterUndo) {
+		t.Errorf("a leftover attestation = %+v, %v; want none", deletion, err)
+	}
+
+	f.must(DeleteManifest{Repo: "a", Digest: list})
+	f.pass(afterUndo)
+	f.expect("after the undo period", these(victim), these(list))
+}
+
 func (f *untaggedFixture) existing(d digest.Digest) PutManifest {
 	m, err := f.Manifest("a", d)
 	succeed(f.t, err)

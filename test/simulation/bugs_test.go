@@ -157,7 +157,7 @@ var bugs = []bug{
 		{"fsm/gc_untagged_queries.go", "return end - min(end, policy.keepUntagged())", "return end - end"},
 	}},
 	{"platform-outlives-its-index", []edit{
-		{"fsm/gc_untagged.go", "found && rec.Cause != Replaced &&", "found && rec.Cause == 0 &&"},
+		{"fsm/gc_untagged.go", "!found || rec.Cause == Replaced {", "!found || rec.Cause != 0 {"},
 	}},
 	{"running-image-expires", []edit{
 		{"images/in_use.go", `if ref.Digest == "" {`, "if true {"},
