@@ -246,8 +246,17 @@ func (r *retentionRun) applyTo(ctx context.Context, repo oci.Repo, lists []InUse
 		return err
 	}
 
+	// Reading manifests is the slow part of planning, so it ends with the team's time too.
+	isBuildCache := contents.IsBuildCache
+	contents.IsBuildCache = func(d digest.Digest) (bool, error) {
+		if err := r.checkTime(); err != nil {
+			return false, err
+		}
+		return isBuildCache(d)
+	}
+
 	plan := planRetention(repo, rules, contents)
-	if err := ctx.Err(); err != nil {
+	if err := cmp.Or(ctx.Err(), r.checkTime()); err != nil {
 		return err
 	}
 

@@ -38,8 +38,8 @@ func (r *Reader) IsBuildCache(repo oci.Repo, d digest.Digest) (bool, error) {
 // buildCacheSize returns the size of a build cache with all its blobs, or 0 for any other manifest. It returns
 // ErrUnreadable if it would have to read more than limit bytes.
 func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest, limit int64) (int64, error) {
-	if size, ok := r.buildCaches.Get(d); ok {
-		return size, nil
+	if known, ok := r.buildCaches.Get(d); ok {
+		return known.size, known.err
 	}
 
 	info, err := r.state.StatManifest(repo, d)
@@ -61,11 +61,18 @@ func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest, limit int64) (in
 
 	size, err := measureBuildCache(body)
 	if err != nil {
-		return 0, unreadableManifest(d, err)
+		err = unreadableManifest(d, err)
 	}
 
-	r.buildCaches.Add(d, size)
-	return size, nil
+	r.buildCaches.Add(d, measuredCache{size, err})
+	return size, err
+}
+
+// measuredCache is what buildCacheSize has found in a manifest. An error is as permanent as a size, because it depends
+// only on the manifest's body.
+type measuredCache struct {
+	size int64
+	err  error
 }
 
 func measureBuildCache(body []byte) (int64, error) {

@@ -32,7 +32,7 @@ type Reader struct {
 	// files caches Inspection.isFile, so that many small indexes can't make a listing decode the same large manifests.
 	files cache.LRU[digest.Digest, bool]
 	// buildCaches holds the results of buildCacheSize.
-	buildCaches cache.LRU[digest.Digest, int64]
+	buildCaches cache.LRU[digest.Digest, measuredCache]
 	// decodingLarge lets buildCacheSize decode only one manifest of more than MaxDecoded bytes at a time.
 	decodingLarge sync.Mutex
 	// sboms caches Inspection.attestsSBOM and AnnouncesSBOM, because a platform can have thousands of builds without an
@@ -46,7 +46,7 @@ func NewReader(state *fsm.State, openBlob func(context.Context, model.Blob) (io.
 		state:       state,
 		openBlob:    openBlob,
 		files:       cache.New[digest.Digest, bool](limits.CacheSize(maxCachedFiles)),
-		buildCaches: cache.New[digest.Digest, int64](limits.CacheSize(maxCachedFiles)),
+		buildCaches: cache.New[digest.Digest, measuredCache](limits.CacheSize(maxCachedFiles)),
 		sboms:       cache.New[attestedIn, bool](limits.CacheSize(maxCachedFiles)),
 	}
 }
