@@ -154,7 +154,11 @@ func New(cfg Config) *Images {
 	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
 	common.inspector = inspector
 	reports := report.NewReader(cfg.State, inspector, blobs.OpenIfHeld)
-	manifests.scans = &Scans{shared: common, reports: reports}
+	manifests.scans = &Scans{
+		shared:      common,
+		reports:     reports,
+		comparisons: limits.Pool{Size: maxWaiting, Share: 1, Queue: maxWaiting, Wait: limits.QueueWait},
+	}
 	common.gate.scans = manifests.scans
 	builds := &Builds{state: cfg.State, inspector: inspector, signatures: manifests.signatures, reports: reports}
 

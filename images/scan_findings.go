@@ -56,7 +56,7 @@ func (s *Scans) newFindings(
 	}
 
 	// A small manifest can name a large report, and each comparison holds all findings of the image.
-	turn, err := s.gate.inspections.Acquire(ctx, caller.Source, 1, nil)
+	turn, err := s.comparisons.Acquire(ctx, caller.Source, 1, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/images/report"
+	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -41,6 +42,8 @@ type Scans struct {
 	*shared
 	reports *report.Reader
 	authors atomic.Pointer[Authors]
+	// comparisons lets each client have one pushed report compared at a time. Other clients don't wait for it.
+	comparisons limits.Pool
 }
 
 // ScanResult is an attachment that a scanner has pushed.

@@ -52,8 +52,8 @@ func (r registry) reportPush(subject v1.Descriptor) func(context.Context, propos
 	}
 }
 
-// Each comparison holds all findings of an image, so hundreds at once would exhaust a node's memory.
-func TestOneClientComparesOnlyFourReportsAtATime(t *testing.T) {
+// Each comparison holds all findings of an image, so a few at once could exhaust a node's memory.
+func TestOneClientComparesOnlyOneReportAtATime(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		r.Propose(fsm.Finalize{To: fsm.Level})
 		subject := r.Describe("app", r.push("1"))
@@ -67,8 +67,8 @@ func TestOneClientComparesOnlyFourReportsAtATime(t *testing.T) {
 		}
 
 		synctest.Wait()
-		if got := pausing.paused.Load(); got != 4 {
-			r.Errorf("%d of one client's 10 reports are being compared, want 4", got)
+		if got := pausing.paused.Load(); got != 1 {
+			r.Errorf("%d of one client's 10 reports are being compared, want 1", got)
 		}
 
 		r.reportPush(subject)(ctx, propose.Internal("another client"))
