@@ -88,6 +88,38 @@ func (s *State) IndexesOf(name oci.Repo, d digest.Digest, limit int) ([]digest.D
 	return indexes, nil
 }
 
+// IndexesOfAny returns the indexes that AllIndexesOf finds for any of the given manifests, each of them once. It reads
+// the parents of each manifest only once, however many of the given manifests lead to it, and silently stops after
+// MaxIndexes of them. IndexesOfAny fails only if the state can't be read.
+func (s *State) IndexesOfAny(name oci.Repo, manifests []digest.Digest) ([]digest.Digest, error) {
+	var indexes []digest.Digest
+	isFound := make(map[digest.Digest]bool)
+
+	for range BuildDepth {
+		var nested []digest.Digest
+
+		for _, d := range manifests {
+			budget := MaxIndexes
+			for parent, err := range s.indexesListing(name, d, &budget) {
+				if err != nil {
+					return nil, err
+				}
+				if isFound[parent.Digest] {
+					continue
+				}
+
+				isFound[parent.Digest] = true
+				indexes = append(indexes, parent.Digest)
+				if parent.isListed {
+					nested = append(nested, parent.Digest)
+				}
+			}
+		}
+		manifests = nested
+	}
+	return indexes, nil
+}
+
 // indexesListing iterates over the indexes that list the manifest d, newest first. It decrements the budget for each
 // manifest that it examines, and stops at zero.
 func (s *State) indexesListing(name oci.Repo, d digest.Digest, budget *int) iter.Seq2[Parent, error] {

@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -37,6 +38,39 @@ func TestListOfIndexesSaysIfItIsCutShort(t *testing.T) {
 		if !errors.Is(last, want) {
 			t.Errorf("with a limit of %d, the list of three indexes ends with %v, want %v", limit, last, want)
 		}
+	}
+}
+
+// The hourly cleanup asks for the indexes of all images in use, and nested indexes must not multiply that work.
+func TestIndexesOfManyManifestsAreReadOnce(t *testing.T) {
+	const width = 20
+	s := open(t, filepath.Join(t.TempDir(), "s"))
+	s.db.NoSync = true
+
+	putLevel := func(name string, entries []v1.Descriptor) (level []v1.Descriptor, digests []digest.Digest) {
+		for i := range width {
+			level = append(level, putIndex(t, s, name+strconv.Itoa(i), entries...))
+			digests = append(digests, level[i].Digest)
+		}
+		return level, digests
+	}
+
+	level, platforms := putLevel("platform", nil)
+	level, inner := putLevel("inner", level)
+	level, outer := putLevel("outer", level)
+	putLevel("too deep", level)
+
+	before := s.db.Stats().TxN
+	got, err := s.IndexesOfAny("a", platforms)
+	if reads := s.db.Stats().TxN - before; reads > 2*width {
+		t.Errorf("the search has taken %d transactions, want one for each platform and each inner index", reads)
+	}
+
+	want := slices.Concat(inner, outer)
+	slices.Sort(got)
+	slices.Sort(want)
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("IndexesOfAny finds %d indexes (error: %v), want the %d of two levels", len(got), err, len(want))
 	}
 }
 

@@ -162,24 +162,26 @@ func (r *inUseRenewal) findExpiring() (uses []fsm.Use, newest uint64, err error)
 		return nil, 0, err
 	}
 
-	expiring := make(map[fsm.Use]bool)
+	reported := make(map[oci.Repo][]digest.Digest)
 	for _, list := range lists {
 		newest = max(newest, list.Generation)
 		if list.Generation <= r.renewed {
 			continue
 		}
 
-		for _, ref := range list.References() {
-			if ref.Digest == "" {
-				continue
-			}
-			if err := r.addExpiring(expiring, ref); err != nil {
-				return nil, 0, err
-			}
+		for repo, digests := range list.Digests {
+			reported[repo] = append(reported[repo], digests...)
 		}
 	}
 
-	return slices.Collect(maps.Keys(expiring)), newest, nil
+	for repo, digests := range reported {
+		expiring, err := r.expiringAmong(repo, digests)
+		if err != nil {
+			return nil, 0, err
+		}
+		uses = append(uses, expiring...)
+	}
+	return uses, newest, nil
 }
 
 // renewAll proposes the renewals in batches.
@@ -192,45 +194,50 @@ func (l *Leases) renewAll(ctx context.Context, uses []fsm.Use) error {
 	return nil
 }
 
-// addExpiring checks the manifest ref and its parent indexes, and adds those whose leases expire soon to the set.
-func (l *Leases) addExpiring(expiring map[fsm.Use]bool, ref Reference) error {
-	indexes, err := indexesInUse(l.state, ref)
+// expiringAmong returns those of the reported digests and their parent indexes whose leases expire soon.
+func (l *Leases) expiringAmong(repo oci.Repo, reported []digest.Digest) ([]fsm.Use, error) {
+	inUse, err := withIndexes(l.state, repo, reported)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
-	for _, d := range append(indexes, ref.Digest) {
-		expiresSoon, err := l.state.EndsSoon(ref.Repo, d, false)
+	var expiring []fsm.Use
+	for _, d := range inUse {
+		expiresSoon, err := l.state.EndsSoon(repo, d, false)
 		if err != nil {
-			return err
+			return nil, err
 		}
 
 		// An image stays for a while after its last use, even if the keep-untagged rule ends just then.
-		isDormant, err := l.state.IsDormant(ref.Repo, d)
+		isDormant, err := l.state.IsDormant(repo, d)
 		if err != nil {
-			return err
+			return nil, err
 		}
 
 		if expiresSoon || isDormant {
-			expiring[fsm.Use{Repo: ref.Repo, Digest: d}] = true
+			expiring = append(expiring, fsm.Use{Repo: repo, Digest: d})
 		}
 	}
-	return nil
+	return expiring, nil
 }
 
-// indexesInUse returns the indexes that contain a listed digest, directly or indirectly. It returns nothing if the
-// digest isn't a manifest, because a layer can be part of thousands of images.
-func indexesInUse(state *fsm.State, ref Reference) ([]digest.Digest, error) {
-	if _, err := state.StatManifest(ref.Repo, ref.Digest); err != nil {
-		return nil, IgnoreUnknown(err)
+// withIndexes returns the reported digests and the indexes that contain them, directly or indirectly, without
+// duplicates. It looks only for the indexes of manifests, because a layer can be part of thousands of images.
+func withIndexes(state *fsm.State, repo oci.Repo, reported []digest.Digest) ([]digest.Digest, error) {
+	distinct := func(all []digest.Digest) []digest.Digest { return slices.Compact(slices.Sorted(slices.Values(all))) }
+
+	var manifests []digest.Digest
+	for _, d := range distinct(reported) {
+		if _, err := state.StatManifest(repo, d); err == nil {
+			manifests = append(manifests, d)
+		} else if !IsUnknown(err) {
+			return nil, err
+		}
 	}
 
-	// Any one index keeps the image. No check looks for its signatures beyond the limit either.
-	indexes, err := state.IndexesOf(ref.Repo, ref.Digest, fsm.MaxIndexes)
-	if errors.Is(err, fsm.ErrTooManyIndexes) {
-		return indexes, nil
-	}
-	return indexes, err
+	// Any one index keeps the image. No check looks for its signatures beyond fsm.MaxIndexes either.
+	indexes, err := state.IndexesOfAny(repo, manifests)
+	return distinct(append(indexes, reported...)), err
 }
 
 // Usage is a snapshot of one repository's images that are in use. In the zero value, no image is in use.
@@ -261,47 +268,39 @@ func UsageIn(state *fsm.State, lists []InUseList, repo oci.Repo) (Usage, error) 
 	}
 
 	for i := range lists {
-		for _, tag := range lists[i].Tags[repo] {
-			if err := usage.add(state, Reference{Repo: repo, Tag: tag}, &lists[i]); err != nil {
-				return Usage{}, err
-			}
+		if !lists[i].Names(repo) {
+			continue
 		}
-
-		for _, d := range lists[i].Digests[repo] {
-			if err := usage.add(state, Reference{Repo: repo, Digest: d}, &lists[i]); err != nil {
-				return Usage{}, err
-			}
+		if err := usage.add(state, repo, &lists[i]); err != nil {
+			return Usage{}, err
 		}
 	}
 	return usage, nil
 }
 
-// add records that a list reports ref. It also records the target of a tag, or the parent indexes of a digest.
-func (u Usage) add(state *fsm.State, ref Reference, list *InUseList) error {
+// add records what a list reports in a repository, with the targets of its tags and the parent indexes of its digests.
+func (u Usage) add(state *fsm.State, repo oci.Repo, list *InUseList) error {
 	record := func(in map[Reference][]*InUseList, ref Reference) {
 		in[ref] = slices.Compact(append(in[ref], list))
 	}
-	record(u.listed, ref)
 
-	if ref.Tag != "" {
+	for _, tag := range list.Tags[repo] {
+		ref := Reference{Repo: repo, Tag: tag}
+		record(u.listed, ref)
+
 		d, err := lastTarget(state, ref)
-		if err != nil {
-			return IgnoreUnknown(err)
+		if err == nil {
+			record(u.tagged, Reference{Repo: repo, Digest: d})
+		} else if !IsUnknown(err) {
+			return err
 		}
-
-		record(u.tagged, Reference{Repo: ref.Repo, Digest: d})
-		return nil
 	}
 
-	indexes, err := indexesInUse(state, ref)
-	if err != nil {
-		return err
+	inUse, err := withIndexes(state, repo, list.Digests[repo])
+	for _, d := range inUse {
+		record(u.listed, Reference{Repo: repo, Digest: d})
 	}
-
-	for _, d := range indexes {
-		record(u.listed, Reference{Repo: ref.Repo, Digest: d})
-	}
-	return nil
+	return err
 }
 
 // lastTarget returns the image that a tag points at. If the tag is in the trash, workloads still run the image that the

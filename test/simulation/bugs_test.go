@@ -160,7 +160,7 @@ var bugs = []bug{
 		{"fsm/gc_untagged.go", "!found || rec.Cause == Replaced {", "!found || rec.Cause != 0 {"},
 	}},
 	{"running-image-expires", []edit{
-		{"images/in_use.go", `if ref.Digest == "" {`, "if true {"},
+		{"images/in_use.go", "uses = append(uses, expiring...)", "uses = append(uses, expiring[:0]...)"},
 	}},
 	{"one-zone-is-enough", []edit{
 		{"blobsync/placement/quorum.go", "votersOutside > votersInside", "false"},
