@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/oci"
 	"pier/internal/outcome"
 	"pier/internal/wait"
 )
@@ -218,7 +220,7 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 	}
 
 	// A backup can delay a sweep, so images may have come into use since their leases expired.
-	renewal := inUseRenewal{Leases: c.leases}
+	renewal := inUseRenewal{Leases: c.leases, skipped: make(map[oci.Repo]bool)}
 	if err := renewal.renewNew(ctx); err != nil {
 		return err
 	}
@@ -272,15 +274,27 @@ func (c *collector) checkState(ctx context.Context, startsNextHour bool) error {
 
 // proposeSweep proposes one batch of a sweep, after renewing the leases of the images that were reported as in use
 // since the previous batch. The state machine checks the leases themselves, but knows nothing of in-use lists.
+//
+// If another report arrives before the batch is sent, its repositories are left to the next sweep. Otherwise a team
+// that keeps reporting would hold up the cleanup of all others.
 func (c *collector) proposeSweep(ctx context.Context, batch fsm.SweepBatch, renewal *inUseRenewal) (fsm.Result, error) {
 	for {
 		if err := renewal.renewNew(ctx); err != nil {
 			return nil, err
 		}
 
-		result, err := c.guarded.ProposeWhile(ctx, byPolicy(), batch, renewal.confirm)
+		var cmd fsm.Command = batch
+		if len(renewal.skipped) > 0 {
+			cmd = fsm.SweepExcept{Batch: batch, Except: slices.Sorted(maps.Keys(renewal.skipped))}
+		}
+
+		result, err := c.guarded.ProposeWhile(ctx, byPolicy(), cmd, renewal.confirm)
 		if !errors.Is(err, errNeededAgain) {
 			return result, err
+		}
+
+		if c.state.Level() >= fsm.LevelOf(fsm.SweepExcept{}) {
+			renewal.skipUnconfirmed()
 		}
 	}
 }

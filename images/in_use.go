@@ -130,6 +130,9 @@ func decodeInUse(document fsm.Document) (InUseList, error) {
 type inUseRenewal struct {
 	*Leases
 	renewed uint64 // the generation of the newest list that has been dealt with
+
+	unconfirmed []fsm.Use         // the leases for which confirm has last failed
+	skipped     map[oci.Repo]bool // the repositories that the rest of the sweep must leave alone
 }
 
 // renewNew renews the leases for the lists that were reported since its last call.
@@ -150,9 +153,17 @@ func (r *inUseRenewal) renewNew(ctx context.Context) error {
 func (r *inUseRenewal) confirm() error {
 	uses, _, err := r.findExpiring()
 	if len(uses) > 0 {
+		r.unconfirmed = uses
 		return errNeededAgain
 	}
 	return err
+}
+
+// skipUnconfirmed gives up on the repositories for which confirm has failed.
+func (r *inUseRenewal) skipUnconfirmed() {
+	for _, use := range r.unconfirmed {
+		r.skipped[use.Repo] = true
+	}
 }
 
 // findExpiring returns what renewNew has to renew, and the generation of the newest list.
@@ -170,7 +181,9 @@ func (r *inUseRenewal) findExpiring() (uses []fsm.Use, newest uint64, err error)
 		}
 
 		for repo, digests := range list.Digests {
-			reported[repo] = append(reported[repo], digests...)
+			if !r.skipped[repo] {
+				reported[repo] = append(reported[repo], digests...)
+			}
 		}
 	}
 

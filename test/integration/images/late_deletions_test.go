@@ -226,6 +226,46 @@ func TestSweepKeepsAnImageThatComesIntoUseMeanwhile(t *testing.T) {
 	})
 }
 
+func TestReportsForOneRepositoryCannotHoldUpTheSweepOfAnother(t *testing.T) {
+	withRegistry(t, func(_ context.Context, r registry) {
+		node := r.Nodes[0]
+		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Undo: 1, KeepUntagged: fsm.MinKeepUntagged}})
+
+		var running []digest.Digest
+		for range 10 {
+			running = append(running, r.push("latest"))
+		}
+		r.push("latest")
+
+		garbage := r.PushArtifact("other", apitest.Runnable("latest"))
+		r.PushArtifact("other", apitest.Runnable("latest"))
+
+		var reported []string
+		reportNext := func() {
+			reported = append(reported, "app@"+running[len(reported)].String())
+			reportInUse(r, node, reported...)
+		}
+		reportNext()
+		r.passHours(1)
+
+		// Each renewal is answered with another report, for as long as the other repository has its garbage.
+		runHourlyCleanup(r.TB.(*testing.T), node, func(cmd fsm.Command) error {
+			_, isRenewal := cmd.(fsm.Renew)
+			if isRenewal && len(reported) < len(running) && node.Images.Inspector.Has("other", garbage) {
+				reportNext()
+			}
+			return nil
+		})
+
+		if len(reported) == len(running) || node.Images.Inspector.Has("other", garbage) {
+			r.Errorf("the sweep has waited for %d reports, want it to continue with the other repository", len(reported))
+		}
+		for _, d := range running[:len(reported)] {
+			r.Must(node.State.StatManifest("app", d))
+		}
+	})
+}
+
 func TestCollectKeepsAnImageThatIsNeededMeanwhile(t *testing.T) {
 	for _, repo := range []oci.Repo{"app", ""} {
 		t.Run(fmt.Sprintf("a late report while collecting %q", repo), func(t *testing.T) {
