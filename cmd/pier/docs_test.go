@@ -46,8 +46,8 @@ func TestDocumentedCommandsExist(t *testing.T) {
 	// These flags belong to other programs. The documentation may mention them although pier doesn't have them.
 	foreign := map[string]bool{
 		"--src-shared-blob-dir": true, "--pull": true, "--recursive": true, "--disable-default-registry-endpoint": true,
-		"--insecure": true,
-		"--image":    true, "--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
+		"--insecure": true, "--hostname": true, "--log-driver": true,
+		"--image": true, "--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
 		"--ca-file": true, "--plain-http": true, "--reuse-values": true,
 		"--buildkitd-config": true, "--skip-metadata": true, "--retry-times": true,
 		"--entry": true, // the beginning of Traefik's --entryPoints
