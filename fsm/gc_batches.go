@@ -3,11 +3,13 @@ package fsm
 import (
 	"bytes"
 	"encoding/binary"
+	"math"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 const (
@@ -40,6 +42,8 @@ type SweepExcept struct {
 	Except []oci.Repo
 	// Content stays together with what it references, in its repository and in the trash. Its deleted tags don't.
 	Content []RepoContent `level:"5"`
+	// Namespaces stay with all their repositories, including one that has the namespace's own name.
+	Namespaces []pattern.Namespace `level:"5"`
 }
 
 // RepoContent names manifests and blobs in a repository.
@@ -56,6 +60,14 @@ func (cmd SweepExcept) apply(c *change) (Result, error) {
 		c.spared[item{repo: findRepo(c.tx, name)}] = true
 	}
 
+	for _, namespace := range cmd.Namespaces {
+		c.spared[item{repo: findRepo(c.tx, oci.Repo(namespace))}] = true
+
+		prefix := oci.Repo(namespace + "/")
+		for _, rest := range keysBelow[oci.Repo](c.tx, tableNames, []byte(prefix), math.MaxInt) {
+			c.spared[item{repo: findRepo(c.tx, prefix+rest)}] = true
+		}
+	}
 	for _, content := range cmd.Content {
 		repo := findRepo(c.tx, content.Repo)
 		for _, d := range content.Digests {

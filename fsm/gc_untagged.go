@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/vmihailenco/msgpack/v5"
@@ -50,6 +51,10 @@ type untaggedRecord struct {
 	// IsDormant reports whether tableDormant lists the manifest. It does so under the cluster hour Used.
 	IsDormant bool
 	Used      uint32
+
+	// IsProvisional reports whether the image owes its protection only to a push by digest of the user By.
+	IsProvisional bool
+	By            string
 }
 
 // positionBytes is the length of the part of a key in tableUntaggedOrder that precedes the hash.
@@ -121,16 +126,11 @@ func (c *change) noteNewTag(it item, tag oci.Tag) {
 	}
 }
 
-// isPartOfThisPush reports whether the current user has first stored a manifest within the last hour, and by digest.
-// Such a user may still say that the manifest is only a part of something else.
+// isPartOfThisPush reports whether a manifest is protected only because the current user has pushed it by digest within
+// the last hour. That user may still say that the manifest is only a part of something else.
 func (c *change) isPartOfThisPush(it item) bool {
-	if rec, _ := c.untaggedRecord(it); rec.Cause != PushedByDigest || rec.Tag != "" {
-		return false
-	}
-
-	var manifest manifestRecord
-	c.getRecord(tableManifests, it.repo.key(it.name), &manifest)
-	return manifest.By == c.by && c.now < manifest.Created+uint64(time.Hour.Milliseconds())
+	rec, _ := c.untaggedRecord(it)
+	return rec.IsProvisional && rec.By == c.by && c.now < rec.Time+uint64(time.Hour.Milliseconds())
 }
 
 // noteLostTag records that a manifest has lost a tag, if that was its last one.
@@ -152,14 +152,19 @@ func (c *change) noteStored(it item, tags []oci.Tag) {
 		return
 	}
 
-	if len(tags) == 0 && !hasTag(c.tx, it.repo, hash(it.name)) {
+	if len(tags) == 0 && !hasOwnTag(c.tx, it) {
 		old, _ := c.untaggedRecord(it)
 
 		switch {
 		case old.Cause == Replaced:
 			c.noteUntagged(it, Replaced, old.Tag)
 		case !c.hasLastingParent(it):
-			c.noteUntagged(it, PushedByDigest, old.Tag)
+			rec := untaggedRecord{Cause: PushedByDigest, Tag: old.Tag}
+			if old.Tag == "" && (!old.IsCovered || c.isPartOfThisPush(it)) {
+				rec.IsProvisional = true
+				rec.By = c.by
+			}
+			c.storeUntagged(it, rec)
 		}
 	}
 
@@ -170,6 +175,11 @@ func (c *change) noteStored(it item, tags []oci.Tag) {
 // an image has already taken the manifest over. hasLastingParent examines only the first few indexes, which is safe for
 // the same reason as in hasOwnTag.
 func (c *change) hasLastingParent(it item) bool {
+	// A mirror stores an index before its platforms, so that index has no chance to take them over.
+	if strings.HasPrefix(c.by, ByUpstream) {
+		return hasParent(c.tx, it.repo, hash(it.name))
+	}
+
 	keys := keysBelow[string](c.tx, tableNeeds, it.repo.key(it.name), maxExamined)
 
 	return slices.ContainsFunc(keys, func(k string) bool {
@@ -234,11 +244,18 @@ func isAttachment(manifest manifestRecord) bool {
 
 // noteUntagged records that a manifest has become untagged just now.
 func (c *change) noteUntagged(it item, cause Cause, tag oci.Tag) {
-	if storedLevel(c.tx) < UntaggedLevel {
-		return
+	if storedLevel(c.tx) >= UntaggedLevel {
+		c.storeUntagged(it, untaggedRecord{Cause: cause, Tag: tag})
 	}
+}
 
-	if rec, ok := c.classify(it, untaggedRecord{Cause: cause, Tag: tag, Time: c.now, Hour: c.hour, Index: c.index}); ok {
+// storeUntagged completes a new record, and lets it replace the manifest's previous one.
+func (c *change) storeUntagged(it item, rec untaggedRecord) {
+	rec.Time = c.now
+	rec.Hour = c.hour
+	rec.Index = c.index
+
+	if rec, ok := c.classify(it, rec); ok {
 		c.forgetUntagged(it)
 		c.putRecord(tableUntagged, it.repo.key(it.name), &rec)
 		c.put(tableUntaggedOrder, rec.orderKey(it), nil)

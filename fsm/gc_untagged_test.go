@@ -351,7 +351,6 @@ func TestPushTakesNoEarlierImageAlong(t *testing.T) {
 
 			attached := index("a", oci.TypeOCIManifest, these(victim), sigTag(other))
 			attack(f, attached)
-			attack(f, f.existing(attached.Digest))
 			f.statement(sigTag(other))
 
 			// These indexes are images when they are pushed, and only afterwards turn out to be parts of an attachment.
@@ -396,9 +395,10 @@ func TestPushByDigestProtectsAnImageWhateverListsIt(t *testing.T) {
 			byMallory := func(cmd Command) { f.must(Guarded{Access: AnyAccess, By: "mallory", Command: cmd}) }
 
 			parent := list(victim.Digest, other)
-			f.must(ImportManifest{Put: victim, Cause: TagDeleted})
+			byMallory(victim)
 			byMallory(parent)
 			f.put(victim)
+			byMallory(victim)
 
 			if len(parent.Tags) == 0 {
 				parent.Tags = []oci.Tag{sigTag(other)}
@@ -410,6 +410,38 @@ func TestPushByDigestProtectsAnImageWhateverListsIt(t *testing.T) {
 			f.expect("after the undo period", these(victim.Digest), these(parent.Digest))
 		})
 	}
+}
+
+func TestPushByDigestProtectsAnImageWithTheTagOfAnAttachment(t *testing.T) {
+	f := newUntaggedFixture(t, Level)
+	other := f.image("t")
+	victim := f.image(sigTag(other))
+
+	f.must(Guarded{Access: AnyAccess, By: "alice", Command: f.existing(victim)})
+	f.statement(sigTag(other))
+
+	f.pass(afterUndo)
+	f.expect("after the undo period", these(victim), nil)
+}
+
+// Some clients push every manifest again, although the registry has it.
+func TestRepeatedPushOfAnIndexLeavesNoPlatformBehind(t *testing.T) {
+	f := newUntaggedFixture(t, Level)
+	platform, nestedPlatform := f.image(), f.image()
+	byDigest, inner := f.index(platform), f.index(nestedPlatform)
+	outer := index("a", oci.TypeOCIIndex, these(inner), "t")
+	f.must(outer)
+
+	for _, put := range []PutManifest{
+		f.existing(platform), f.existing(byDigest), f.existing(nestedPlatform), f.existing(inner), outer,
+	} {
+		f.must(Guarded{Access: AnyAccess, By: "another user", Command: put})
+	}
+
+	f.must(DeleteManifest{Repo: "a", Digest: byDigest})
+	f.untag("t")
+	f.pass(2 * afterUndo)
+	f.expect("after the undo period", nil, these(platform, byDigest, nestedPlatform, inner, outer.Digest))
 }
 
 func TestIndexThatListsItsSubjectIsNoAttestation(t *testing.T) {
@@ -624,6 +656,22 @@ func TestRuleDoesNotApplyToMirroredRepositories(t *testing.T) {
 
 	f.pass(3)
 	f.expect("after the undo period", nil, these(old.Digest))
+}
+
+func TestMirroredPlatformGoesWithItsIndex(t *testing.T) {
+	f := newUntaggedFixture(t, Level)
+	platform := image("a", these(blobDigest(1)), "")
+	list := index("a", oci.TypeOCIManifest, these(platform.Digest))
+
+	f.must(PutDocument{Document: Document{Kind: KindUpstream, Name: "hub"}})
+	for _, put := range []PutManifest{list, platform} {
+		f.must(Guarded{Access: AnyAccess, By: ByUpstream + "hub", Command: CopyManifest{Upstream: "hub", Put: put}})
+	}
+	f.must(DeleteDocument{Kind: KindUpstream, Name: "hub"}, DeleteManifest{Repo: "a", Digest: list.Digest})
+
+	if image, err := f.StatUntagged("a", platform.Digest); image.IsCovered || err != nil {
+		t.Errorf("the platform of the deleted index = %+v, %v; want it not covered", image, err)
+	}
 }
 
 func TestRuleAppliesOnceTheUpstreamIsRemoved(t *testing.T) {

@@ -77,9 +77,10 @@ func (s *State) IsKept(name oci.Repo, d digest.Digest) (bool, error) {
 	})
 }
 
-// UntaggedImages examines up to limit manifests after the given digest, and returns those that have neither a tag nor a
-// subject. It leaves out those that an index lists, unless the keep-untagged rule covers them by themselves. To
-// continue, pass next as after, until next is empty. UntaggedImages fails only if the state can't be read.
+// UntaggedImages examines up to limit manifests after the given digest, and returns those that have neither a tag of
+// their own nor a subject. It leaves out those that an index lists or that have the tag of an attachment, unless the
+// keep-untagged rule covers them by themselves. To continue, pass next as after, until next is empty. UntaggedImages
+// fails only if the state can't be read.
 func (s *State) UntaggedImages(
 	name oci.Repo, after digest.Digest, limit int,
 ) (untagged []digest.Digest, next digest.Digest, err error) {
@@ -93,7 +94,7 @@ func (s *State) UntaggedImages(
 
 		for _, d := range all {
 			h := hashOf(d)
-			if hasTag(tx, repo, h) || isRevoked(tx, manifestItem(repo, h)) {
+			if it := manifestItem(repo, h); hasOwnTag(tx, it) || isRevoked(tx, it) {
 				continue
 			}
 
@@ -101,7 +102,7 @@ func (s *State) UntaggedImages(
 			if err != nil {
 				return err
 			}
-			if hasParent(tx, repo, h) && !rec.IsCovered {
+			if !rec.IsCovered && (hasParent(tx, repo, h) || hasTag(tx, repo, h)) {
 				continue
 			}
 

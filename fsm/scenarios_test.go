@@ -543,6 +543,7 @@ func (h *fullHistory) finalize() {
 		spared := RepoContent{Repo: h.repo, Digests: h.put[max(0, len(h.put)-3):]}
 		batch := SweepBatch{Sweep: Sweep{Before: h.next(), Untagged: true}, Size: 100}
 		h.sendSome(SweepExcept{Batch: batch, Content: []RepoContent{spared}})
+		h.sendSome(SweepExcept{Batch: batch, Namespaces: []pattern.Namespace{pattern.TopLevel(string(h.repo))}})
 	}
 }
 
