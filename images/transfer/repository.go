@@ -451,6 +451,10 @@ func (r *repository) copyImage(ctx context.Context, image Image) (tagChange, err
 	}
 
 	change, err := r.to.copyTagged(ctx, w, image)
+	if err == nil && image.subject() != "" {
+		r.parts.offer(change.Digest, struct{}{})
+	}
+
 	switch {
 	case errors.Is(err, ErrSkipTag):
 		return tagChange{}, nil

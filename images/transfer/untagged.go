@@ -62,15 +62,19 @@ func (r *repository) listUntagged(ctx context.Context, isHandled func(Image) boo
 
 // copyUntagged copies the manifests that no tag has led to. attachments holds all that the source has listed.
 func (r *repository) copyUntagged(ctx context.Context, attachments []Image) {
-	known := make(map[digest.Digest]bool)
-	for _, listed := range [][]Image{r.selected, attachments} {
-		for _, image := range listed {
-			known[image.Digest] = true
-		}
+	isSelected := make(map[digest.Digest]bool)
+	for _, image := range r.selected {
+		isSelected[image.Digest] = true
+	}
+
+	isAttached := make(map[digest.Digest]bool)
+	for _, image := range attachments {
+		isAttached[image.Digest] = true
 	}
 
 	untagged := r.listUntagged(ctx, func(image Image) bool {
-		return known[image.Digest] || (r.manifests.has(image.Digest) && !image.outlastsIndexes())
+		isPart := isAttached[image.Digest] || r.manifests.has(image.Digest)
+		return isSelected[image.Digest] || (isPart && !image.isMoreThanPart())
 	})
 	r.update(func(result *Result) { result.Images += len(untagged) })
 	r.copyImages(ctx, untagged)
@@ -105,9 +109,8 @@ func (r *repository) protect(ctx context.Context, image Image) error {
 		return r.keep(ctx, image)
 	}
 
-	// The destination takes such an image for a mere platform of the index that is copied after it.
-	isListed := r.parts.has(image.Digest) && image.Origin.Cause == model.CausePushedByDigest
-	if isListed && r.isCopiedWithoutTag(image) {
+	// The destination may have taken such an image for a mere platform or attachment.
+	if r.parts.has(image.Digest) && image.isMoreThanPart() && r.isCopiedWithoutTag(image) {
 		return r.pushAgain(ctx, image, false)
 	}
 	return nil
@@ -123,10 +126,13 @@ func (r *repository) isCopiedWithoutTag(image Image) bool {
 	return image.Tag == "" && image.Err == nil && r.complete.has(image.Digest) && r.manifests.get(image.Digest) == nil
 }
 
-// outlastsIndexes reports whether the source keeps an image for its own sake, even if an index lists it.
-func (i Image) outlastsIndexes() bool {
-	return !i.Expires && (i.Origin.Cause == model.CauseReplaced || i.Origin.Cause == model.CausePushedByDigest)
+// isMoreThanPart reports whether the source keeps an image for its own sake, even if an index lists it.
+func (i Image) isMoreThanPart() bool {
+	return i.Origin.Cause == model.CauseReplaced || i.Origin.Cause == model.CausePushedByDigest
 }
+
+// outlastsIndexes reports whether the source keeps an image for its own sake, and without a time limit.
+func (i Image) outlastsIndexes() bool { return i.isMoreThanPart() && !i.Expires }
 
 // noteParts records the manifests that live as long as another one: the entries of an index, and referrers.
 func (r *repository) noteParts(m manifest) {

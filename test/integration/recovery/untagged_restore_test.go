@@ -137,24 +137,46 @@ func TestRestoredRepositoryKeepsOnlyWhatTheRuleKept(t *testing.T) {
 	}
 }
 
-// The copy of the index arrives after that of its platform, and must not take the platform over.
-func TestCopiesKeepAPlatformThatWasPushedByDigestAfterItsTagWasDeleted(t *testing.T) {
+// The copy of an index or of an attachment's tag must not take over an image that the source keeps for its own sake.
+func TestCopiesKeepAnImageThatWasPushedByDigest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]
 
-		rescued := harness.NewImage("app", "", 100)
-		rescued.Tag = rescued.Digest.String()
-		c.Must(x.Push(rescued))
+		var kept []digest.Digest
+		push := func(img harness.Image) image.Blob {
+			img.Tag = img.Digest.String()
+			c.Must(x.Push(img))
+			kept = append(kept, img.Digest)
+			return image.NewBlob(oci.TypeOCIManifest, img.Manifest)
+		}
+		indexOf := func(platform image.Blob) image.Blob {
+			return image.Index{Manifests: image.Descriptors(platform)}.Build()
+		}
+		deleteTag := func(repo oci.Repo, tag string) {
+			_, _, err := x.Want(http.StatusAccepted, "DELETE", fmt.Sprintf("/v2/%s/manifests/%s", repo, tag), nil)
+			c.Must(err)
+		}
 
-		platform := image.NewBlob(oci.TypeOCIManifest, rescued.Manifest)
-		putManifest(c, "app", "deleted", image.Index{Manifests: image.Descriptors(platform)}.Build())
-		_, _, err := x.Want(http.StatusAccepted, "DELETE", "/v2/app/manifests/deleted", nil)
-		c.Must(err)
-		c.Must(x.Push(rescued))
+		rescued := harness.NewImage("app", "", 100)
+		putManifest(c, "app", "deleted", indexOf(push(rescued)))
+		deleteTag("app", "deleted")
+		push(rescued)
+
+		subject := harness.NewImage("app", "v1", 100)
+		c.Must(x.Push(subject))
+		listed, tagged := push(harness.NewImage("app", "", 100)), push(harness.NewImage("app", "", 100))
+
+		attachment := "sha256-" + subject.Digest.Encoded()
+		for suffix, m := range map[string]image.Blob{".att": indexOf(listed), ".sig": tagged} {
+			put := fsm.PutManifest{Repo: "app", Digest: m.Digest, MediaType: m.MediaType, Body: m.Body}
+			put.Tags = []oci.Tag{oci.Tag(attachment + suffix)}
+			_, err := x.Log().Propose(t.Context(), fsm.Guarded{Access: fsm.AnyAccess, By: "another user", Command: put})
+			c.Must(err)
+		}
 
 		saved, point := backUpToDir(c, t.TempDir())
-		_, err = saved.RestoreRepositories(t.Context(), point, "app", "restored", x.Control(), noProgress)
+		_, err := saved.RestoreRepositories(t.Context(), point, "app", "restored", x.Control(), noProgress)
 		c.Must(err)
 
 		source, err := transfer.Open(t.Context(), x.URL(), transfer.OpenOptions{Dial: c.DialContext})
@@ -170,10 +192,18 @@ func TestCopiesKeepAPlatformThatWasPushedByDigestAfterItsTagWasDeleted(t *testin
 		c.Must(client.SetPolicy.Run(t.Context(), x.Control(), client.Policy{Pattern: "app", KeepUntagged: "30d"}))
 		importAs("limited")
 
+		repos := []oci.Repo{"app", "restored", "forever", "limited"}
+		for _, repo := range repos {
+			deleteTag(repo, attachment+".att")
+			deleteTag(repo, attachment+".sig")
+		}
 		collectNow(c)
-		for _, repo := range []oci.Repo{"app", "restored", "forever", "limited"} {
-			if _, err := x.State().StatManifest(repo, rescued.Digest); err != nil {
-				t.Errorf("the platform in %s after a garbage collection: %v, want it kept", repo, err)
+
+		for _, repo := range repos {
+			for i, d := range kept {
+				if _, err := x.State().StatManifest(repo, d); err != nil {
+					t.Errorf("image %d in %s after a garbage collection: %v, want it kept", i, repo, err)
+				}
 			}
 		}
 	})
