@@ -5,14 +5,13 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
 	"slices"
 	"time"
 
 	"pier/fsm"
 	"pier/images/propose"
-	"pier/internal/oci"
 	"pier/internal/outcome"
+	"pier/internal/pattern"
 	"pier/internal/wait"
 )
 
@@ -220,7 +219,7 @@ func (c *collector) sweep(ctx context.Context, startNextHour bool) error {
 	}
 
 	// A backup can delay a sweep, so images may have come into use since their leases expired.
-	renewal := inUseRenewal{Leases: c.leases, skipped: make(map[oci.Repo]bool)}
+	renewal := inUseRenewal{Leases: c.leases}
 	if err := renewal.renewNew(ctx); err != nil {
 		return err
 	}
@@ -275,7 +274,7 @@ func (c *collector) checkState(ctx context.Context, startsNextHour bool) error {
 // proposeSweep proposes one batch of a sweep, after renewing the leases of the images that were reported as in use
 // since the previous batch. The state machine checks the leases themselves, but knows nothing of in-use lists.
 //
-// If another report arrives before the batch is sent, its repositories are left to the next sweep. Otherwise a team
+// If another report arrives before the batch is sent, its namespaces are left to the next sweep. Otherwise a team
 // that keeps reporting would hold up the cleanup of all others.
 func (c *collector) proposeSweep(ctx context.Context, batch fsm.SweepBatch, renewal *inUseRenewal) (fsm.Result, error) {
 	for {
@@ -285,7 +284,7 @@ func (c *collector) proposeSweep(ctx context.Context, batch fsm.SweepBatch, rene
 
 		var cmd fsm.Command = batch
 		if len(renewal.skipped) > 0 {
-			cmd = fsm.SweepExcept{Batch: batch, Except: slices.Sorted(maps.Keys(renewal.skipped))}
+			cmd = fsm.SweepExcept{Batch: batch, Namespaces: renewal.skipped}
 		}
 
 		result, err := c.guarded.ProposeWhile(ctx, byPolicy(), cmd, renewal.confirm)
@@ -293,34 +292,51 @@ func (c *collector) proposeSweep(ctx context.Context, batch fsm.SweepBatch, rene
 			return result, err
 		}
 
-		if c.state.Level() >= fsm.LevelOf(fsm.SweepExcept{}) {
+		if c.state.Level() >= fsm.UntaggedLevel {
 			renewal.skipUnconfirmed()
 		}
 	}
 }
 
 // deleteLeftovers moves the attestations of builds that are gone to the trash. The sweep would renew their leases, so
-// they would pile up on the platforms of a release.
+// they would pile up on the platforms of a release. Those that a team's time doesn't suffice for stay until their next
+// leases end.
 func (c *collector) deleteLeftovers(ctx context.Context, hour uint32) error {
+	spentByTeam := make(map[pattern.Namespace]time.Duration)
+
 	for deletion, err := range c.state.LeftoverAttestations(hour) {
 		if err != nil {
 			return err
 		}
 
-		confirm := func() error {
-			isLeftover, err := c.state.IsLeftover(deletion, hour)
-			attestation := Reference{Repo: deletion.Repo, Digest: deletion.Digest}
-			if err == nil && (!isLeftover || c.builds.mayBeLastSBOM(ctx, attestation, hour)) {
-				return errNeededAgain
-			}
-			return err
+		team := pattern.TopLevel(string(deletion.Repo))
+		if spentByTeam[team] >= keeperTimeoutPerTeam {
+			continue
 		}
 
-		_, err := c.guarded.ProposeWhile(ctx, byPolicy(), deletion, confirm)
-		_, isListedAgain := errors.AsType[*fsm.ReferencedError](err)
-		if IgnoreUnknown(err) != nil && !isListedAgain && !errors.Is(err, errNeededAgain) {
+		began := time.Now()
+		if err := c.deleteLeftover(ctx, deletion, hour); err != nil {
 			return err
 		}
+		spentByTeam[team] += time.Since(began)
 	}
 	return nil
+}
+
+// deleteLeftover proposes the deletion of an attestation, unless that turns out to be needed.
+func (c *collector) deleteLeftover(ctx context.Context, deletion fsm.DeleteManifest, hour uint32) error {
+	confirm := func() error {
+		isLeftover, err := c.state.IsLeftover(deletion, hour)
+		attestation := Reference{Repo: deletion.Repo, Digest: deletion.Digest}
+		if err == nil && (!isLeftover || c.builds.mayBeLastSBOM(ctx, attestation, hour)) {
+			return errNeededAgain
+		}
+		return err
+	}
+
+	_, err := c.guarded.ProposeWhile(ctx, byPolicy(), deletion, confirm)
+	if _, isListedAgain := errors.AsType[*fsm.ReferencedError](err); isListedAgain || errors.Is(err, errNeededAgain) {
+		return nil
+	}
+	return IgnoreUnknown(err)
 }

@@ -14,6 +14,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // InUseList lists the images that run in one cluster or on one host, and protects them from retention and garbage
@@ -131,8 +132,8 @@ type inUseRenewal struct {
 	*Leases
 	renewed uint64 // the generation of the newest list that has been dealt with
 
-	unconfirmed []fsm.Use         // the leases for which confirm has last failed
-	skipped     map[oci.Repo]bool // the repositories that the rest of the sweep must leave alone
+	unconfirmed []fsm.Use           // the leases for which confirm has last failed
+	skipped     []pattern.Namespace // the top-level namespaces that the rest of the sweep must leave alone
 }
 
 // renewNew renews the leases for the lists that were reported since its last call.
@@ -159,11 +160,17 @@ func (r *inUseRenewal) confirm() error {
 	return err
 }
 
-// skipUnconfirmed gives up on the repositories for which confirm has failed.
+// skipUnconfirmed gives up on the namespaces for which confirm has failed.
 func (r *inUseRenewal) skipUnconfirmed() {
 	for _, use := range r.unconfirmed {
-		r.skipped[use.Repo] = true
+		if !r.skips(use.Repo) {
+			r.skipped = append(r.skipped, pattern.TopLevel(string(use.Repo)))
+		}
 	}
+}
+
+func (r *inUseRenewal) skips(repo oci.Repo) bool {
+	return slices.Contains(r.skipped, pattern.TopLevel(string(repo)))
 }
 
 // findExpiring returns what renewNew has to renew, and the generation of the newest list.
@@ -181,7 +188,7 @@ func (r *inUseRenewal) findExpiring() (uses []fsm.Use, newest uint64, err error)
 		}
 
 		for repo, digests := range list.Digests {
-			if !r.skipped[repo] {
+			if !r.skips(repo) {
 				reported[repo] = append(reported[repo], digests...)
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -226,42 +227,45 @@ func TestSweepKeepsAnImageThatComesIntoUseMeanwhile(t *testing.T) {
 	})
 }
 
-func TestReportsForOneRepositoryCannotHoldUpTheSweepOfAnother(t *testing.T) {
+func TestReportsOfOneTeamCannotHoldUpTheSweepOfAnother(t *testing.T) {
 	withRegistry(t, func(_ context.Context, r registry) {
 		node := r.Nodes[0]
 		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Undo: 1, KeepUntagged: fsm.MinKeepUntagged}})
 
-		var running []digest.Digest
-		for range 10 {
-			running = append(running, r.push("latest"))
+		pushReplaced := func(repo string) images.Reference {
+			replaced := r.PushArtifact(repo, apitest.Runnable("latest"))
+			r.PushArtifact(repo, apitest.Runnable("latest"))
+			return images.Reference{Repo: oci.Repo(repo), Digest: replaced}
 		}
-		r.push("latest")
+		exists := func(image images.Reference) bool { return node.Images.Inspector.Has(image.Repo, image.Digest) }
 
-		garbage := r.PushArtifact("other", apitest.Runnable("latest"))
-		r.PushArtifact("other", apitest.Runnable("latest"))
+		garbage := pushReplaced("other/app")
+		var running []images.Reference
+		for i := range 10 {
+			running = append(running, pushReplaced(fmt.Sprint("team/app", i)))
+		}
 
 		var reported []string
 		reportNext := func() {
-			reported = append(reported, "app@"+running[len(reported)].String())
+			reported = append(reported, running[len(reported)].String())
 			reportInUse(r, node, reported...)
 		}
 		reportNext()
 		r.passHours(1)
 
-		// Each renewal is answered with another report, for as long as the other repository has its garbage.
+		// Each renewal is answered with another report, for as long as the other team has its garbage.
 		runHourlyCleanup(r.TB.(*testing.T), node, func(cmd fsm.Command) error {
-			_, isRenewal := cmd.(fsm.Renew)
-			if isRenewal && len(reported) < len(running) && node.Images.Inspector.Has("other", garbage) {
+			if _, isRenewal := cmd.(fsm.Renew); isRenewal && len(reported) < len(running) && exists(garbage) {
 				reportNext()
 			}
 			return nil
 		})
 
-		if len(reported) == len(running) || node.Images.Inspector.Has("other", garbage) {
-			r.Errorf("the sweep has waited for %d reports, want it to continue with the other repository", len(reported))
+		if len(reported) == len(running) || exists(garbage) {
+			r.Errorf("the sweep has waited for %d reports, want it to continue with the other team", len(reported))
 		}
-		for _, d := range running[:len(reported)] {
-			r.Must(node.State.StatManifest("app", d))
+		for _, image := range running[:len(reported)] {
+			r.Must(node.State.StatManifest(image.Repo, image.Digest))
 		}
 	})
 }
@@ -343,6 +347,38 @@ func TestAttestationThatIsTaggedMeanwhileIsNoLeftover(t *testing.T) {
 		f.Must(nil, images.New(config).Run(ctx))
 
 		f.Must(node.State.ResolveTag("prod/app", "evidence"))
+	})
+}
+
+func TestLeftoversOfOneTeamGetOnlyItsShareOfTime(t *testing.T) {
+	withSigner(t, 1, func(f signing) {
+		f.setPolicy(client.Policy{Undo: "1h"})
+		node := f.Nodes[0]
+
+		platform := f.push(apitest.Runnable(""))
+		for range 5 {
+			f.rebuild("main", platform)
+		}
+
+		deletions := make(map[uint32]int)
+		log := leaderLog{node.Log, func(cmd fsm.Command) error {
+			if _, isDeletion := fsm.Unwrap(cmd).(fsm.DeleteManifest); isDeletion {
+				hour, _ := node.State.Hour()
+				deletions[hour]++
+				time.Sleep(20 * time.Second)
+			}
+			return nil
+		}}
+
+		ctx, cancel := context.WithTimeout(f.Context(), 30*time.Hour)
+		defer cancel()
+
+		config := images.Config{State: node.State.State, Log: log, Logger: slog.New(slog.DiscardHandler)}
+		f.Must(nil, images.New(config).Run(ctx))
+
+		if got := slices.Sorted(maps.Values(deletions)); !slices.Equal(got, []int{2, 2}) {
+			f.Errorf("the four slow deletions are spread over the hours as %v, want two in each", got)
+		}
 	})
 }
 
