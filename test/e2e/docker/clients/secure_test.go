@@ -147,7 +147,7 @@ func (m *missing) Error() string { return "unexpected output:\n" + m.text }
 func checkRemoteLogin(t *testing.T) {
 	must := must(t)
 	server := "https://" + names()[1]
-	wantOutput(t, must(runAtTerminal("/", "pier --server "+server+" login", "root", rootPassword)),
+	wantOutput(t, must(runAtTerminal("/", "pier --server "+server+" auth login", "root", rootPassword)),
 		"logged in to "+server+" as root")
 	wantOutput(t, must(attempt("/", nil, "", "pier", "--server", server, "user", "ls")), `alice +active`)
 }
