@@ -14,10 +14,10 @@ IS_TAGGED = $(filter $(RELEASE),$(call git,describe --tags --dirty --match $(REL
 DEV_VERSION = $(firstword $(subst -, ,$(RELEASE)))-dev$(COMMIT)
 VERSION ?= $(if $(wildcard .git),$(if $(IS_TAGGED),$(RELEASE),$(DEV_VERSION)),$(RELEASE))
 
-# The standard library of the Go version in go.mod has known vulnerabilities. The packages, the image, the releases and
-# the check for vulnerabilities therefore use a newer version, which the go command downloads. deploy/Dockerfile names
+# The packages, the image, the releases and the check for vulnerabilities all use this version of Go, so that a release
+# is reproducible and has the latest security fixes. The go command downloads it if necessary. deploy/Dockerfile names
 # it too. All other targets use the installed Go.
-RELEASE_GO := go1.27.3
+RELEASE_GO := go1.27.5
 cross package release vuln: export GOTOOLCHAIN := $(RELEASE_GO)
 
 # The test suites build the image with the installed Go, because it has already compiled most packages for the tests.
@@ -383,7 +383,7 @@ INSTALL_QUICKLY := go install -gcflags='all=-N -l -dwarf=false' -gcflags=std= -l
 # program that wrote it, so that program's build must be as reproducible as the release.
 INSTALL_FOR_RELEASE := GOTOOLCHAIN=$(RELEASE_GO) go install
 
-$(eval $(call tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,v2.15.0,$(INSTALL)))
+$(eval $(call tool,golangci-lint,github.com/golangci/golangci-lint/v2/cmd/golangci-lint,v2.16.0,$(INSTALL)))
 $(eval $(call tool,actionlint,github.com/rhysd/actionlint/cmd/actionlint,v1.7.12,$(INSTALL_QUICKLY)))
 $(eval $(call tool,gremlins,github.com/go-gremlins/gremlins/cmd/gremlins,v0.6.0,$(INSTALL_QUICKLY)))
 $(eval $(call tool,indexdb,golang.org/x/vulndb/cmd/indexdb,v0.0.0-20261105234957-e22db6528018,$(INSTALL)))

@@ -1,9 +1,9 @@
 # This file builds Pier's image from source, for `docker compose build` and `docker build -f deploy/Dockerfile .`.
 # `make image` builds the same image with the local go command, and needs no base image.
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 
-# Go 1.26.8 has known vulnerabilities, so the go command downloads the version that the Makefile calls RELEASE_GO.
-ENV GOTOOLCHAIN=go1.27.3
+# This is the Makefile's RELEASE_GO. The go command downloads it if the base image has another version.
+ENV GOTOOLCHAIN=go1.27.5
 
 # If GOPROXY is empty, Go uses its default module proxy.
 ARG GOPROXY=

@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 150
     # The suites install Debian's packages, mount file systems, and start their own Docker engine.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --shm-size 4g
       volumes: [/var/lib/docker]
     steps:

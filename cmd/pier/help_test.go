@@ -66,12 +66,12 @@ func TestEveryHelpPageFitsTheTerminalAndKeepsItsWords(t *testing.T) {
 // unwrappedUsage returns what cobra and pflag would print after a command's description.
 func unwrappedUsage(cmd *cobra.Command) string {
 	if cmd.CommandPath() != "pier serve" {
-		return cmd.UsageString()
+		return strings.ReplaceAll(cmd.UsageString(), switchValues, "")
 	}
 
 	parts := []string{"Usage:", cmd.UseLine(), "Examples:", cmd.Example}
 	for _, section := range serve.FlagSections(cmd) {
-		parts = append(parts, section.Title+":", section.Flags.FlagUsages())
+		parts = append(parts, section.Title+":", flagUsages(section.Flags))
 	}
 	return strings.Join(parts, "\n")
 }

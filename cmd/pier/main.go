@@ -33,11 +33,11 @@ func main() {
 
 // ballastSize is the size in bytes of an unused slice that makes Go's garbage collector run less often. The collector
 // starts whenever the heap has doubled, which for a node's small heap would be several times a second. The slice takes
-// no RAM, because nothing touches it. Go 1.26 has no setting for a minimum heap size (golang/go issue 44309).
+// no RAM, because nothing touches it. Go 1.27 has no setting for a minimum heap size (golang/go issue 44309).
 const ballastSize = 48 << 20
 
 // limitMemory sets Go's soft memory limit from the available memory, unless GOMEMLIMIT is set, so that the garbage
-// collector works harder before memory runs out. Go 1.26 doesn't read a container's limit (golang/go issue 75164).
+// collector works harder before memory runs out. Go 1.27 doesn't read a container's limit (golang/go issue 75164).
 func limitMemory() {
 	if os.Getenv("GOMEMLIMIT") == "" {
 		memory := limits.Available().Memory

@@ -63,10 +63,18 @@ func (r *reference) writePage(root *cobra.Command) {
 		}
 		fmt.Fprintf(r, "| %s | %s |\n", strings.TrimSuffix(group.Title, ":"), strings.Join(links, ", "))
 	}
-	fmt.Fprintf(r, "\n## Common flags\n\n```\n%s```\n", r.common.FlagUsages())
+	fmt.Fprintf(r, "\n## Common flags\n\n```\n%s```\n", flagUsages(r.common))
 	for _, cmd := range commands {
 		r.writeCommand(cmd, "##")
 	}
+}
+
+// switchValues is what pflag prints after the name of every switch. Pier's help leaves it out.
+const switchValues = "[=true|false]"
+
+// flagUsages lists the flags with their descriptions, which start in the same column.
+func flagUsages(flags *pflag.FlagSet) string {
+	return strings.ReplaceAll(flags.FlagUsages(), switchValues, strings.Repeat(" ", len(switchValues)))
 }
 
 // writeCommand writes the help of a command, and then that of its subcommands.
@@ -98,7 +106,7 @@ func (r *reference) writeCommand(cmd *cobra.Command, heading string) {
 	}
 
 	if own.HasAvailableFlags() {
-		fmt.Fprintf(r, "\nFlags:\n%s", own.FlagUsages())
+		fmt.Fprintf(r, "\nFlags:\n%s", flagUsages(own))
 	}
 	r.WriteString("```\n")
 

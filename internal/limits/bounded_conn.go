@@ -16,7 +16,7 @@ const UnusedBytes = 64 << 10
 // BoundedConn wraps the connection underneath TLS, and limits how many bytes the peer can send until the next call of
 // Allow.
 //
-// Without this limit, crypto/tls in Go 1.26 accepts handshake messages of 256 KiB from anyone, at any time. It buffers
+// Without this limit, crypto/tls in Go 1.27 accepts handshake messages of 256 KiB from anyone, at any time. It buffers
 // them and parses their certificates before it can verify them, which takes up to eighty times as much memory as the
 // message.
 type BoundedConn struct {

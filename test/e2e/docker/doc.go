@@ -4,7 +4,7 @@
 // addresses. Start reading in single_test.go. The subpackage clients tests other registry clients.
 //
 // The tests have the build tag e2e, so that `go test ./...` needs nothing but Go. They need:
-//   - the images pier (from `make image`), golang:1.26 and debian:bookworm-slim,
+//   - the images pier (from `make image`), golang:1.27 and debian:bookworm-slim,
 //   - the ports 5001 to 5003 of 127.0.0.1,
 //   - root, to kill the processes of containers,
 //   - the programs that `make clients` installs.

@@ -41,7 +41,7 @@ func Serial(t *testing.T, f func(*testing.T)) {
 		f(t)
 	})
 
-	// In Go 1.26, synctest.Test passes a failure on to the outer test, but reports a skipped test as passed.
+	// In Go 1.27, synctest.Test passes a failure on to the outer test, but reports a skipped test as passed.
 	if isSkipped {
 		t.SkipNow()
 	}
