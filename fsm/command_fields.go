@@ -132,8 +132,8 @@ func isEmptyValue(v reflect.Value) bool {
 	case reflect.Slice:
 		return v.Len() == 0
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if !isEmptyValue(v.Field(i)) {
+		for _, field := range v.Fields() {
+			if !isEmptyValue(field) {
 				return false
 			}
 		}

@@ -39,7 +39,7 @@ func (c *Catalog) WhyTag(viewer Viewer, repo oci.Repo, tag oci.Tag) (Reason, err
 	if err != nil {
 		return Reason{}, err
 	}
-	return Reason{Reason: fsm.Reason{Repo: repo, Tags: []oci.Tag{tag}}, InUse: usage.Of(repo, tag, d)}, nil
+	return Reason{Repo: repo, Tags: []oci.Tag{tag}, InUse: usage.Of(repo, tag, d)}, nil
 }
 
 // Why explains why a blob or manifest is still stored. It searches the repositories that match pattern, and returns the

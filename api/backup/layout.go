@@ -15,7 +15,6 @@ import (
 	"sync"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/fsm"
@@ -112,9 +111,9 @@ func (r *run) buildLayout(ctx context.Context, state *fsm.State, name oci.Repo) 
 	}
 
 	index := v1.Index{
-		Versioned: specs.Versioned{SchemaVersion: 2},
-		MediaType: v1.MediaTypeImageIndex,
-		Manifests: []v1.Descriptor{},
+		SchemaVersion: 2,
+		MediaType:     v1.MediaTypeImageIndex,
+		Manifests:     []v1.Descriptor{},
 	}
 	for _, reference := range slices.Sorted(maps.Keys(b.entries)) {
 		index.Manifests = append(index.Manifests, b.entries[reference])

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/internal/model"
@@ -167,13 +166,13 @@ func (c *Client) AttachScanResult(ctx context.Context, target ScanTarget, result
 	maps.Copy(annotations, result.Annotations)
 
 	body, err := json.Marshal(v1.Manifest{
-		Versioned:    specs.Versioned{SchemaVersion: 2},
-		MediaType:    v1.MediaTypeImageManifest,
-		ArtifactType: artifactType,
-		Config:       config,
-		Layers:       []v1.Descriptor{layer},
-		Subject:      &v1.Descriptor{MediaType: target.MediaType, Digest: digest.Digest(target.Digest), Size: target.Size},
-		Annotations:  annotations,
+		SchemaVersion: 2,
+		MediaType:     v1.MediaTypeImageManifest,
+		ArtifactType:  artifactType,
+		Config:        config,
+		Layers:        []v1.Descriptor{layer},
+		Subject:       &v1.Descriptor{MediaType: target.MediaType, Digest: digest.Digest(target.Digest), Size: target.Size},
+		Annotations:   annotations,
 	})
 	if err != nil {
 		return "", err

@@ -14,7 +14,7 @@ func (r UpstreamRequest) NewlyExcluded(plan func(PlanRequest) (UpstreamChange, e
 
 	// The previews leave out the scheduled sync, because planning it would list every tag at the upstream.
 	settings := UpstreamSettings{"allow": r.Settings["allow"], "ahead": "", "tags": "", "platform": "", "every": ""}
-	preview := PlanRequest{UpstreamRequest: UpstreamRequest{Name: r.Name, Settings: settings}}
+	preview := PlanRequest{Name: r.Name, Settings: settings}
 
 	after, err := plan(preview)
 	if err != nil || len(after.Excluded) == 0 {

@@ -301,7 +301,7 @@ func (t *Transport) limitCommitIndex(request *raft.AppendEntriesRequest) {
 // ElectNow makes this node start an election immediately, without waiting for the election timeout. A candidate
 // ignores the request (hashicorp/raft v1.7.3, timeoutNow).
 func (t *Transport) ElectNow() {
-	t.deliver(&raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}})
+	t.deliver(&raft.TimeoutNowRequest{ProtocolVersion: raft.ProtocolVersionMax})
 }
 
 // Campaign is like ElectNow, but also works for a candidate whose pre-vote was refused and who is waiting to try again.
@@ -310,9 +310,9 @@ func (r *Raft) Campaign() {
 	// nothing else.
 	if r.State() == raft.Candidate {
 		r.Transport.deliver(&raft.AppendEntriesRequest{
-			RPCHeader:    raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax},
-			Term:         r.CurrentTerm(),
-			PrevLogEntry: math.MaxUint64,
+			ProtocolVersion: raft.ProtocolVersionMax,
+			Term:            r.CurrentTerm(),
+			PrevLogEntry:    math.MaxUint64,
 		})
 	}
 

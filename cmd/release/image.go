@@ -63,8 +63,8 @@ func (r release) writeImage() error {
 		}
 
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{
-			Add:        img,
-			Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
+			Add:      img,
+			Platform: &v1.Platform{OS: "linux", Architecture: arch},
 		})
 	}
 

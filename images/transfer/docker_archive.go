@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/images/inspect"
@@ -122,10 +121,10 @@ func (s *dockerArchive) makeManifest(image dockerImage) (digest.Digest, error) {
 	}
 
 	body, err := json.Marshal(v1.Manifest{
-		Versioned: specs.Versioned{SchemaVersion: 2},
-		MediaType: v1.MediaTypeImageManifest,
-		Config:    config,
-		Layers:    layers,
+		SchemaVersion: 2,
+		MediaType:     v1.MediaTypeImageManifest,
+		Config:        config,
+		Layers:        layers,
 	})
 	if err != nil {
 		return "", err

@@ -12,7 +12,6 @@ import (
 	"slices"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/internal/model"
@@ -80,9 +79,9 @@ func (w *layoutWriter) PushManifest(_ context.Context, _ string, m model.Manifes
 	}
 
 	return w.writeJSON(v1.ImageIndexFile, v1.Index{
-		Versioned: specs.Versioned{SchemaVersion: 2},
-		MediaType: v1.MediaTypeImageIndex,
-		Manifests: []v1.Descriptor{{MediaType: m.MediaType, Digest: m.Digest, Size: size}},
+		SchemaVersion: 2,
+		MediaType:     v1.MediaTypeImageIndex,
+		Manifests:     []v1.Descriptor{{MediaType: m.MediaType, Digest: m.Digest, Size: size}},
 	})
 }
 

@@ -135,7 +135,7 @@ func (p upstreamPlanner) checkAtNode(ctx context.Context, ordered []Change) {
 func (p upstreamPlanner) remove(c *Change, entry Upstream) error {
 	c.stage = stageSwitch
 	p.settings[c.Name], _ = p.stored.Named(c.Name)
-	p.steps[c.Name] = client.UpstreamStep{UpstreamRequest: client.UpstreamRequest{Name: entry.Name}, Remove: true}
+	p.steps[c.Name] = client.UpstreamStep{Name: entry.Name, Remove: true}
 	c.access.upstream = new(p.steps[c.Name])
 
 	queue(p.planner, c, client.RemoveUpstream, client.UpstreamRemoval{Name: entry.Name})

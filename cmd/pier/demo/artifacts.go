@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	"github.com/opencontainers/image-spec/specs-go"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
@@ -72,7 +71,7 @@ func (r repository) build(version string, created time.Time) artifact {
 		return r.buildImage(version, created, v1.Platform{OS: "linux", Architecture: "amd64"})
 	}
 
-	index := v1.Index{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: v1.MediaTypeImageIndex}
+	index := v1.Index{SchemaVersion: 2, MediaType: v1.MediaTypeImageIndex}
 	var platforms []artifact
 	for _, architecture := range []string{"amd64", "arm64"} {
 		platform := v1.Platform{OS: "linux", Architecture: architecture}

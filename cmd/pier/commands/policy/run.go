@@ -31,7 +31,7 @@ func newRun(s *cli.Session) *cobra.Command {
 
 // retentionRun describes `pier policy run`.
 func retentionRun(s *cli.Session, _ []string) (cli.Effect, error) {
-	forecast, err := cli.Call(s, client.TestPolicy, client.PolicyTest{Policy: client.Policy{Pattern: pattern.All}})
+	forecast, err := cli.Call(s, client.TestPolicy, client.PolicyTest{Pattern: pattern.All})
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusForbidden {
 		return cli.Effect{}, errors.New("only administrators can start a run; retention policies also run every hour, " +
 			"and `pier policy test PATTERN` shows an owner what they will delete")

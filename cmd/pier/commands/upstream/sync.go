@@ -42,7 +42,7 @@ func newSync(s *cli.Session) *cobra.Command {
 
 // planSync prints what a sync run would copy with the upstream's current settings.
 func planSync(s *cli.Session, name string) error {
-	return planUpstream(s, client.PlanRequest{UpstreamRequest: client.UpstreamRequest{Name: name}})
+	return planUpstream(s, client.PlanRequest{Name: name})
 }
 
 func syncAndReport(s *cli.Session, name string) error {
