@@ -279,11 +279,11 @@ func FullSignerName(namespace pattern.Namespace, name string) string {
 
 // SplitSignerName is the inverse of FullSignerName. The namespace is empty for a signer of the administrators.
 func SplitSignerName(fullName string) (namespace pattern.Namespace, name string) {
-	slash := strings.LastIndexByte(fullName, '/')
-	if slash <= 0 {
+	prefix, name, found := strings.CutLast(fullName, "/")
+	if !found || prefix == "" {
 		return "", fullName
 	}
-	return pattern.Namespace(fullName[:slash]), fullName[slash+1:]
+	return pattern.Namespace(prefix), name
 }
 
 // Namespace returns the namespace to which the signer belongs. It is empty for a signer of the administrators.

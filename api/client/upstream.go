@@ -92,9 +92,8 @@ func (r UpstreamRequest) target() string {
 // withoutCredentials strips everything up to the host from text such as https://user:password@host. Pier rejects such
 // URLs, but the rejected request must not leak its password into the audit log.
 func withoutCredentials(text string) string {
-	at := strings.LastIndexByte(text, '@')
-	if at >= 0 && strings.Contains(text[:at], ":") {
-		return text[at+1:]
+	if credentials, rest, found := strings.CutLast(text, "@"); found && strings.Contains(credentials, ":") {
+		return rest
 	}
 	return text
 }

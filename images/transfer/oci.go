@@ -89,11 +89,11 @@ func (s imageSet) add(reference string, image Image, fullNames bool) {
 // without a repository, as is usual in OCI layouts.
 func splitReference(reference string) (repo, tag string) {
 	name, _, hasDigest := strings.Cut(reference, "@")
-	colon := strings.LastIndex(name, ":")
+	repo, tag, hasColon := strings.CutLast(name, ":")
 
 	switch {
-	case colon > strings.LastIndex(name, "/"):
-		return name[:colon], name[colon+1:]
+	case hasColon && !strings.Contains(tag, "/"):
+		return repo, tag
 	case hasDigest:
 		return name, ""
 	case strings.Contains(name, "/"):

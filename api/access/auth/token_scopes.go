@@ -80,18 +80,18 @@ func ParseScopes(params []string) ([]Scope, error) {
 
 // parseScope parses TYPE:NAME:ACTIONS. It splits at the first and last colons, because NAME may contain a host:port.
 func parseScope(text string) (Scope, bool) {
-	firstColon := strings.IndexByte(text, ':')
-	lastColon := strings.LastIndexByte(text, ':')
-	if firstColon <= 0 || lastColon <= firstColon+1 {
+	resourceType, rest, _ := strings.Cut(text, ":")
+	name, actions, isComplete := strings.CutLast(rest, ":")
+	if !isComplete || resourceType == "" || name == "" {
 		return Scope{}, false
 	}
 
 	// Old clients append a resource class to the type, as in "repository(plugin)".
-	resourceType, _, _ := strings.Cut(text[:firstColon], "(")
-	scope := Scope{Type: resourceType, Name: strings.Trim(text[firstColon+1:lastColon], "/")}
+	resourceType, _, _ = strings.Cut(resourceType, "(")
+	scope := Scope{Type: resourceType, Name: strings.Trim(name, "/")}
 
 	// Drop unknown and repeated actions, so that a client can't make the list arbitrarily long.
-	for action := range strings.SplitSeq(text[lastColon+1:], ",") {
+	for action := range strings.SplitSeq(actions, ",") {
 		known := action == allActions || slices.Contains(repositoryRights, action)
 		if known && !slices.Contains(scope.Actions, action) {
 			scope.Actions = append(scope.Actions, action)

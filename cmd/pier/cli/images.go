@@ -23,8 +23,8 @@ func ParseImage(text string) Image {
 	name, digest, _ := strings.Cut(text, "@")
 
 	// A colon before the last slash separates a host from its port.
-	if colon := strings.LastIndexByte(name, ':'); colon > strings.LastIndexByte(name, '/') {
-		return Image{Repo: name[:colon], Tag: name[colon+1:], Digest: digest}
+	if repo, tag, found := strings.CutLast(name, ":"); found && !strings.Contains(tag, "/") {
+		return Image{Repo: repo, Tag: tag, Digest: digest}
 	}
 
 	return Image{Repo: name, Digest: digest}

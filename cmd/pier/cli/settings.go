@@ -86,14 +86,13 @@ func parseGroupMap(mappings []string) (map[string]string, error) {
 	groups := make(map[string]string)
 	for _, mapping := range mappings {
 		// Split at the last equals sign, because an LDAP distinguished name contains equals signs too.
-		i := strings.LastIndexByte(mapping, '=')
-		if i < 1 {
+		theirs, group, found := strings.CutLast(mapping, "=")
+		if !found || theirs == "" {
 			return nil, UsageError("--map %s: want THEIRS=GROUP, which is the provider's group followed by "+
 				"its name in Pier", mapping)
 		}
 
-		theirs := strings.TrimSpace(mapping[:i])
-		group := strings.TrimSpace(mapping[i+1:])
+		theirs, group = strings.TrimSpace(theirs), strings.TrimSpace(group)
 		if other, isMapped := groups[theirs]; isMapped && other != group {
 			return nil, UsageError("--map: %s is mapped to both %s and %s; choose one group", theirs, other, group)
 		}

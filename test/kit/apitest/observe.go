@@ -90,8 +90,7 @@ func (f *Fixture) FillQueue(n int, queued int32, send func(from string, i int)) 
 	})
 
 	// Give any excess proposals time to arrive.
-	time.Sleep(time.Second)
-	synctest.Wait()
+	synctest.Sleep(time.Second)
 
 	if got := log.Came.Load(); got != queued {
 		f.Errorf("%d proposals have reached the log, want %d, including one from the second client", got, queued)

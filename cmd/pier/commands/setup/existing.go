@@ -154,8 +154,8 @@ func overridingTables(tables []registryTable, registry string, noFallback bool) 
 // HOST:PORT and _default, and may look in Docker's directory after its own.
 func (c *clientFiles) competingHostsFile(dir, registry string) (string, error) {
 	names := []string{"_default"}
-	if colon := strings.LastIndexByte(registry, ':'); colon > 0 {
-		names = append(names, registry[:colon]+"_"+registry[colon+1:]+"_")
+	if host, port, hasPort := strings.CutLast(registry, ":"); hasPort && host != "" {
+		names = append(names, host+"_"+port+"_")
 	}
 
 	for _, root := range slices.Compact([]string{dir, dockerHostsDir}) {
