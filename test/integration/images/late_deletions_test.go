@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -365,7 +366,7 @@ func TestLeftoversOfOneTeamGetOnlyItsShareOfTime(t *testing.T) {
 			if _, isDeletion := fsm.Unwrap(cmd).(fsm.DeleteManifest); isDeletion {
 				hour, _ := node.State.Hour()
 				deletions[hour]++
-				time.Sleep(20 * time.Second)
+				synctest.Sleep(20 * time.Second)
 			}
 			return nil
 		}}
