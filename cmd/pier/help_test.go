@@ -66,7 +66,7 @@ func TestEveryHelpPageFitsTheTerminalAndKeepsItsWords(t *testing.T) {
 // unwrappedUsage returns what cobra and pflag would print after a command's description.
 func unwrappedUsage(cmd *cobra.Command) string {
 	if cmd.CommandPath() != "pier serve" {
-		return strings.ReplaceAll(cmd.UsageString(), switchValues, "")
+		return strings.ReplaceAll(cmd.UsageString(), "[=true|false]", "")
 	}
 
 	parts := []string{"Usage:", cmd.UseLine(), "Examples:", cmd.Example}

@@ -69,12 +69,19 @@ func (r *reference) writePage(root *cobra.Command) {
 	}
 }
 
-// switchValues is what pflag prints after the name of every switch. Pier's help leaves it out.
-const switchValues = "[=true|false]"
-
-// flagUsages lists the flags with their descriptions, which start in the same column.
+// flagUsages lists flags as pflag does, but without "[=true|false]" after each switch, which Pier's help omits too.
 func flagUsages(flags *pflag.FlagSet) string {
-	return strings.ReplaceAll(flags.FlagUsages(), switchValues, strings.Repeat(" ", len(switchValues)))
+	plain := pflag.NewFlagSet("plain", pflag.ContinueOnError)
+	plain.SortFlags = flags.SortFlags
+
+	flags.VisitAll(func(original *pflag.Flag) {
+		flag := *original
+		if flag.Value.Type() == "bool" {
+			flag.Value = struct{ pflag.Value }{flag.Value} // This hides the method by which pflag recognizes a switch.
+		}
+		plain.AddFlag(&flag)
+	})
+	return plain.FlagUsages()
 }
 
 // writeCommand writes the help of a command, and then that of its subcommands.

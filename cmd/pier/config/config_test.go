@@ -224,7 +224,7 @@ func TestFlagsAcceptBareBooleansAndRepeatedLists(t *testing.T) {
 	flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	AddFlags(flags)
 	help := flags.FlagUsages()
-	for _, want := range []string{"--insecure-http[=true|false]  ", "--max-voters int  ", "--upload-ttl duration  ",
+	for _, want := range []string{"--insecure-http  ", "--max-voters int  ", "--upload-ttl duration  ",
 		"--join strings  ", "--replication-rate size  ", "--name string  "} {
 		if !strings.Contains(help, want) {
 			t.Errorf("the help text of the flags lacks %q, want each flag listed with its type", want)
