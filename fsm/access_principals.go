@@ -342,7 +342,7 @@ func (s *State) AccessVersion() uint64 { return s.applier.accessVersion.Load() }
 // Access returns all users, robots, grants, identity providers and trust rules. It fails only if the state can't be
 // read.
 func (s *State) Access() (Access, error) {
-	return query(s, func(tx *bolt.Tx) (Access, error) {
+	return s.query(func(tx *bolt.Tx) (Access, error) {
 		access := Access{
 			Version: readNumber(tx, keyAccess),
 			Mode:    string(tx.Bucket(tableSettings).Get([]byte(SettingAccess))),

@@ -209,7 +209,7 @@ func (scan Scan) walk(table *bolt.Bucket, keyPrefix []byte, visit func(uint64, [
 // highest sequence number so far. visit runs in a transaction, and must not block. ScanAuditRecords fails only if the
 // state can't be read.
 func (s *State) ScanAuditRecords(scan Scan, visit func(uint64, AuditRecord) bool) (uint64, error) {
-	return query(s, func(tx *bolt.Tx) (uint64, error) {
+	return s.query(func(tx *bolt.Tx) (uint64, error) {
 		err := scan.walk(tx.Bucket(tableAudit), auditKey(auditRecords), func(sequence uint64, v []byte) (bool, error) {
 			var record AuditRecord
 			if err := decode(v, &record); err != nil {
@@ -225,7 +225,7 @@ func (s *State) ScanAuditRecords(scan Scan, visit func(uint64, AuditRecord) bool
 // ScanUnauditedEvents is like ScanAuditRecords, and returns the same errors, but visits the events that no Audited
 // command has caused. It leaves out new findings, because the push of their report has an event of its own.
 func (s *State) ScanUnauditedEvents(scan Scan, visit func(Event) bool) (uint64, error) {
-	return query(s, func(tx *bolt.Tx) (uint64, error) {
+	return s.query(func(tx *bolt.Tx) (uint64, error) {
 		marks := tx.Bucket(tableAudit).Cursor()
 
 		err := scan.walk(tx.Bucket(tableEvents), nil, func(sequence uint64, v []byte) (bool, error) {

@@ -153,7 +153,7 @@ type AuditStats struct {
 
 // AuditStats returns the current statistics. It fails only if the state can't be read.
 func (s *State) AuditStats() (AuditStats, error) {
-	return query(s, func(tx *bolt.Tx) (AuditStats, error) {
+	return s.query(func(tx *bolt.Tx) (AuditStats, error) {
 		stats := AuditStats{Bytes: make(map[string]uint64)}
 		for class := range auditLimits {
 			stats.Bytes[class] = auditNumber(tx, auditUsageKey([]string{class}))

@@ -266,7 +266,7 @@ func (s *State) BlobByDigest(d digest.Digest) (model.Blob, error) {
 }
 
 func (s *State) blob(d digest.Digest, isLinked func(*bolt.Tx) bool) (model.Blob, error) {
-	return query(s, func(tx *bolt.Tx) (model.Blob, error) {
+	return s.query(func(tx *bolt.Tx) (model.Blob, error) {
 		record := tx.Bucket(tableBlobs).Get([]byte(hashOf(d)))
 		if record == nil || !isLinked(tx) {
 			return model.Blob{}, fmt.Errorf("%w: %s", ErrBlobUnknown, d)

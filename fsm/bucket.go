@@ -244,7 +244,7 @@ func (c *change) noteChange(cmd Command) {
 
 // Bucket returns the bucket's record. It fails only if the state can't be read.
 func (s *State) Bucket() (Bucket, error) {
-	return query(s, func(tx *bolt.Tx) (Bucket, error) {
+	return s.query(func(tx *bolt.Tx) (Bucket, error) {
 		bucket, _, err := read[Bucket](tx, tableMeta, keyBucket)
 		return bucket, err
 	})
@@ -263,7 +263,7 @@ type BucketProgress struct {
 
 // BucketProgress takes constant time, and fails only if the state can't be read.
 func (s *State) BucketProgress() (BucketProgress, error) {
-	return query(s, func(tx *bolt.Tx) (BucketProgress, error) {
+	return s.query(func(tx *bolt.Tx) (BucketProgress, error) {
 		work, _, workErr := read[BucketWork](tx, tableMeta, keyBucketWork)
 		all, _, countsErr := read[Counts](tx, tableMeta, keyCounts)
 
@@ -278,7 +278,7 @@ func (s *State) BucketProgress() (BucketProgress, error) {
 
 // Notices maps the name of each known notice to its age in cluster hours. It fails only if the state can't be read.
 func (s *State) Notices() (map[string]uint32, error) {
-	return query(s, func(tx *bolt.Tx) (map[string]uint32, error) {
+	return s.query(func(tx *bolt.Tx) (map[string]uint32, error) {
 		ages := map[string]uint32{}
 
 		return ages, tx.Bucket(tableNotices).ForEach(func(name, record []byte) error {

@@ -271,7 +271,7 @@ func (s *State) Object(d digest.Digest) (bucket Bucket, object Object, err error
 
 // IsOrphan reports whether a key has Pier's pattern, but no record. It fails only if the state can't be read.
 func (s *State) IsOrphan(key model.ObjectKey) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) { return isUnrecorded(tx, key) })
+	return s.query(func(tx *bolt.Tx) (bool, error) { return isUnrecorded(tx, key) })
 }
 
 // selectFrom iterates over a table in short transactions, and yields the values that convert selects.

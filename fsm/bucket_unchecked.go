@@ -43,7 +43,7 @@ func (cmd ConfirmObject) apply(c *change) (Result, error) {
 // UncheckedObjects returns up to ObjectBatch objects that wait for ConfirmObject. It fails only if the state can't be
 // read.
 func (s *State) UncheckedObjects() ([]Object, error) {
-	return query(s, func(tx *bolt.Tx) ([]Object, error) {
+	return s.query(func(tx *bolt.Tx) ([]Object, error) {
 		var objects []Object
 		for _, h := range keysBelow[hash](tx, tableMeta, uncheckedKey(""), ObjectBatch) {
 			object, err := readObject(tx, h)

@@ -118,7 +118,7 @@ func (cmd RedeemInvite) apply(c *change) (Result, error) {
 // InviteExpiry returns the expiry time of the unused invite with the given key hash, or the zero time if there is no
 // such invite. It fails only if the state can't be read.
 func (s *State) InviteExpiry(keyHash []byte) (time.Time, error) {
-	return query(s, func(tx *bolt.Tx) (time.Time, error) {
+	return s.query(func(tx *bolt.Tx) (time.Time, error) {
 		// All hashes have the same length, so at most one key has this prefix.
 		invites, err := recordsOf[Invite](tx, tableInvites, keyHash)
 		if err != nil || len(invites) == 0 {
@@ -131,7 +131,7 @@ func (s *State) InviteExpiry(keyHash []byte) (time.Time, error) {
 
 // Invites returns all unused invites, some of which may have expired. It fails only if the state can't be read.
 func (s *State) Invites() ([]Invite, error) {
-	return query(s, func(tx *bolt.Tx) ([]Invite, error) {
+	return s.query(func(tx *bolt.Tx) ([]Invite, error) {
 		return recordsOf[Invite](tx, tableInvites, nil)
 	})
 }

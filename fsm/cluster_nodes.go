@@ -102,7 +102,7 @@ func (cmd MarkNode) apply(c *change) (Result, error) {
 // Nodes lists the nodes that have started in this cluster and haven't been removed, sorted by ID. It fails only if the
 // state can't be read.
 func (s *State) Nodes() ([]model.Node, error) {
-	return query(s, func(tx *bolt.Tx) ([]model.Node, error) {
+	return s.query(func(tx *bolt.Tx) ([]model.Node, error) {
 		cached := s.nodes.Load()
 		if cached != nil && cached.db == tx.DB() && cached.commit == tx.ID() {
 			return slices.Clone(cached.nodes), nil

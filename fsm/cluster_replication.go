@@ -217,7 +217,7 @@ func (s *State) readReplication() replicationRecord {
 		return cached.record
 	}
 
-	record, err := query(s, func(tx *bolt.Tx) (replicationRecord, error) {
+	record, err := s.query(func(tx *bolt.Tx) (replicationRecord, error) {
 		record, _, err := read[replicationRecord](tx, tableSettings, []byte(SettingReplication))
 		return record, err
 	})

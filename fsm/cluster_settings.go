@@ -39,14 +39,14 @@ func (cmd SetSetting) apply(c *change) (Result, error) {
 
 // Setting returns the value of a cluster setting, or "" if it isn't set. It fails only if the state can't be read.
 func (s *State) Setting(name string) (string, error) {
-	return query(s, func(tx *bolt.Tx) (string, error) {
+	return s.query(func(tx *bolt.Tx) (string, error) {
 		return string(tx.Bucket(tableSettings).Get([]byte(name))), nil
 	})
 }
 
 // Settings returns all cluster settings, keyed by name. It fails only if the state can't be read.
 func (s *State) Settings() (map[string]string, error) {
-	return query(s, func(tx *bolt.Tx) (map[string]string, error) {
+	return s.query(func(tx *bolt.Tx) (map[string]string, error) {
 		settings := map[string]string{}
 		err := tx.Bucket(tableSettings).ForEach(func(name, value []byte) error {
 			settings[string(name)] = string(value)

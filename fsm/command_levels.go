@@ -84,7 +84,7 @@ func (c *change) beginLevel3() {
 // Level returns the command level that the cluster has reached. A version with a lower Level can't open the state. The
 // result is 0 if the state can't be read.
 func (s *State) Level() int {
-	level, _ := query(s, func(tx *bolt.Tx) (uint64, error) { return storedLevel(tx), nil })
+	level, _ := s.query(func(tx *bolt.Tx) (uint64, error) { return storedLevel(tx), nil })
 	return int(level)
 }
 
@@ -133,7 +133,7 @@ type Upgrade struct {
 
 // Upgrade returns the progress of the upgrade to a command level. It fails only if the state can't be read.
 func (s *State) Upgrade(level int) (Upgrade, error) {
-	return query(s, func(tx *bolt.Tx) (Upgrade, error) {
+	return s.query(func(tx *bolt.Tx) (Upgrade, error) {
 		settings := tx.Bucket(tableSettings)
 		finalizeHour, parseErr := strconv.Atoi(string(settings.Get([]byte(SettingFinalizeHour))))
 		nodes, err := recordsOf[model.Node](tx, tableNodes, nil)

@@ -206,7 +206,7 @@ func (s *State) Documents(kind string) ([]Document, error) {
 
 // AllDocuments returns the documents of every kind, sorted by kind and name. It fails only if the state can't be read.
 func (s *State) AllDocuments() ([]Document, error) {
-	return query(s, func(tx *bolt.Tx) ([]Document, error) {
+	return s.query(func(tx *bolt.Tx) ([]Document, error) {
 		return recordsOf[Document](tx, tableDocuments, nil)
 	})
 }
@@ -214,7 +214,7 @@ func (s *State) AllDocuments() ([]Document, error) {
 // DocumentsWithPrefix is like Documents, but returns only those whose names start with namePrefix. It fails only if the
 // state can't be read.
 func (s *State) DocumentsWithPrefix(kind, namePrefix string) ([]Document, error) {
-	return query(s, func(tx *bolt.Tx) ([]Document, error) {
+	return s.query(func(tx *bolt.Tx) ([]Document, error) {
 		return recordsOf[Document](tx, tableDocuments, key(kind, namePrefix))
 	})
 }

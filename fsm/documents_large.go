@@ -40,11 +40,11 @@ type decodedDocuments struct {
 // DecodeDocuments returns all documents of one kind in their decoded form, sorted by name. It reads and decodes only
 // those that have changed since the last call, so the results are shared and must not be modified. It returns the error
 // of decodeBody, and fails if the state can't be read.
-func DecodeDocuments[T any](s *State, kind string, decodeBody func(Document) (T, error)) ([]T, error) {
+func (s *State) DecodeDocuments[T any](kind string, decodeBody func(Document) (T, error)) ([]T, error) {
 	s.decoded.mu.Lock()
 	defer s.decoded.mu.Unlock()
 
-	return query(s, func(tx *bolt.Tx) ([]T, error) {
+	return s.query(func(tx *bolt.Tx) ([]T, error) {
 		var results []T
 		current := make(map[string]any)
 

@@ -213,7 +213,7 @@ func (s *State) Events(after uint64, limit int) (events []Event, stored EventRan
 // LastEventBefore returns the sequence number to pass to Events in order to get the events that happened at or after t.
 // It fails only if the state can't be read.
 func (s *State) LastEventBefore(t time.Time) (uint64, error) {
-	return query(s, func(tx *bolt.Tx) (uint64, error) {
+	return s.query(func(tx *bolt.Tx) (uint64, error) {
 		cursor := tx.Bucket(tableEvents).Cursor()
 
 		low := uint64(0)

@@ -74,7 +74,7 @@ func (r EventRange) CompleteAfter(prefixes ...string) uint64 {
 // CountDiscardedEvents counts the discarded events whose sequence numbers are greater than after, and at most through.
 // It fails only if the state can't be read.
 func (s *State) CountDiscardedEvents(after, through uint64) (uint64, error) {
-	return query(s, func(tx *bolt.Tx) (uint64, error) {
+	return s.query(func(tx *bolt.Tx) (uint64, error) {
 		count := max(through, after) - after
 
 		err := Scan{After: after}.walk(tx.Bucket(tableEvents), nil, func(sequence uint64, _ []byte) (bool, error) {

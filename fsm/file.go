@@ -214,7 +214,7 @@ func (s *State) CheckFileInPlace() error {
 	}
 
 	applied := s.AppliedIndex()
-	stored, err := query(s, func(tx *bolt.Tx) (uint64, error) { return readNumber(tx, keyApplied), nil })
+	stored, err := s.query(func(tx *bolt.Tx) (uint64, error) { return readNumber(tx, keyApplied), nil })
 	if err == nil && stored < applied {
 		return fmt.Errorf("%s was overwritten with an older copy", s.applier.cfg.Path)
 	}

@@ -29,7 +29,7 @@ func (s *State) OpenCopy(checksum Checksum) (io.ReadCloser, error) {
 // Fingerprint returns a hash that changes whenever a repository's tags, manifests, referrers or set of blobs change.
 // Pulls, leases and the trash don't affect it. It decodes no records, and fails only if the state can't be read.
 func (s *State) Fingerprint(name oci.Repo) ([]byte, error) {
-	return query(s, func(tx *bolt.Tx) ([]byte, error) {
+	return s.query(func(tx *bolt.Tx) ([]byte, error) {
 		repo := findRepo(tx, name).key()
 		sum := sha256.New()
 

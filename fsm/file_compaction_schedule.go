@@ -41,7 +41,7 @@ func (s *State) estimateUsage() (fileUsage, error) {
 }
 
 func (s *State) freeBytes() int64 {
-	free, _ := query(s, func(tx *bolt.Tx) (int64, error) {
+	free, _ := s.query(func(tx *bolt.Tx) (int64, error) {
 		stats := tx.DB().Stats()
 		return int64(stats.FreePageN+stats.PendingPageN) * int64(tx.DB().Info().PageSize), nil
 	})

@@ -163,7 +163,7 @@ func (s *State) Needed(blobs []digest.Digest) ([]digest.Digest, error) {
 	}
 	slices.Sort(candidates)
 
-	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
+	return s.query(func(tx *bolt.Tx) ([]digest.Digest, error) {
 		needed := make(map[hash]bool)
 		links := tx.Bucket(tableLinks).Cursor()
 
@@ -466,7 +466,7 @@ func exists(tx *bolt.Tx, it item) bool {
 // Hour returns the cluster hour: the number of hours that the cluster has been running. Garbage collection measures
 // time in cluster hours. Hour fails only if the state can't be read.
 func (s *State) Hour() (uint32, error) {
-	return query(s, func(tx *bolt.Tx) (uint32, error) {
+	return s.query(func(tx *bolt.Tx) (uint32, error) {
 		return readHour(tx), nil
 	})
 }
@@ -487,7 +487,7 @@ type GCStats struct {
 
 // GCStats returns the statistics of garbage collection. It fails only if the state can't be read.
 func (s *State) GCStats() (GCStats, error) {
-	return query(s, func(tx *bolt.Tx) (GCStats, error) {
+	return s.query(func(tx *bolt.Tx) (GCStats, error) {
 		stats, _, err := read[GCStats](tx, tableMeta, keyCollection)
 		return stats, err
 	})
@@ -496,7 +496,7 @@ func (s *State) GCStats() (GCStats, error) {
 // SweepRemoves reports whether a routine sweep in the given cluster hour would remove anything, rather than only end
 // leases. It fails only if the state can't be read.
 func (s *State) SweepRemoves(hour uint32) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		r := newRemovals(tx, 0)
 		r.hour = hour
 
@@ -527,7 +527,7 @@ func (c *change) outlastsLease(it item) bool {
 // IsSweepDue reports whether garbage collection has work to do: a lease has expired, and no backup is running. It fails
 // only if the state can't be read.
 func (s *State) IsSweepDue() (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		earliest, _ := tx.Bucket(tableDue).Cursor().First()
 		if earliest == nil {
 			return false, nil

@@ -45,7 +45,7 @@ func (s *State) LeftoverAttestations(hour uint32) iter.Seq2[DeleteManifest, erro
 // IsLeftover reports whether LeftoverAttestations would still yield a deletion. It fails only if the state can't be
 // read.
 func (s *State) IsLeftover(deletion DeleteManifest, hour uint32) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		it := linkItem(findRepo(tx, deletion.Repo), hashOf(deletion.Digest))
 		it.kind = kindManifest
 
@@ -106,7 +106,7 @@ func hasListedAttestation(tx *bolt.Tx, repo repoID, platform hash) bool {
 // OwnAttestations returns up to limit BuildKit attestations that are referrers, and that nothing but the given index
 // keeps. The index may be in the trash. OwnAttestations fails only if the state can't be read.
 func (s *State) OwnAttestations(name oci.Repo, index digest.Digest, limit int) ([]digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
+	return s.query(func(tx *bolt.Tx) ([]digest.Digest, error) {
 		repo := findRepo(tx, name)
 
 		manifest, found, err := read[manifestRecord](tx, tableManifests, repo.key(string(hashOf(index))))
@@ -131,7 +131,7 @@ func (s *State) OwnAttestations(name oci.Repo, index digest.Digest, limit int) (
 
 // IsListedInTrash reports whether an index in the trash lists the manifest d. It fails only if the state can't be read.
 func (s *State) IsListedInTrash(name oci.Repo, d digest.Digest) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		return len(referencingManifests(tx, findRepo(tx, name).trash(), hashOf(d))) > 0, nil
 	})
 }

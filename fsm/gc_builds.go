@@ -125,7 +125,7 @@ func (s *State) leased(
 // Leased describes the manifest d. The result is empty unless it is dormant, or Collectable would yield it. Leased
 // fails only if the state can't be read.
 func (s *State) Leased(name oci.Repo, d digest.Digest) (Leased, error) {
-	return query(s, func(tx *bolt.Tx) (Leased, error) {
+	return s.query(func(tx *bolt.Tx) (Leased, error) {
 		it := manifestItem(findRepo(tx, name), hashOf(d))
 		if !exists(tx, it) {
 			it.repo = it.repo.trash()
@@ -178,7 +178,7 @@ func readLeased(tx *bolt.Tx, it item) (Leased, error) {
 
 // ContentsOf returns the contents of the manifest d. It fails only if the state can't be read.
 func (s *State) ContentsOf(name oci.Repo, d digest.Digest) (Contents, error) {
-	return query(s, func(tx *bolt.Tx) (Contents, error) {
+	return s.query(func(tx *bolt.Tx) (Contents, error) {
 		r := newRemovals(tx, findRepo(tx, name))
 
 		contents := r.contentsOf(r.manifest(hashOf(d)))
@@ -217,7 +217,7 @@ func (r *removals) contentsOf(index manifestRecord) Contents {
 
 // PartOf describes the manifest d as Contents would. It fails only if the state can't be read.
 func (s *State) PartOf(name oci.Repo, d digest.Digest) (Part, error) {
-	return query(s, func(tx *bolt.Tx) (Part, error) {
+	return s.query(func(tx *bolt.Tx) (Part, error) {
 		r := newRemovals(tx, findRepo(tx, name))
 
 		part := r.part(hashOf(d))
@@ -261,7 +261,7 @@ func entriesOf(manifest manifestRecord) []hash {
 // WasUntaggedByPolicy reports whether the trash has tags of the manifest d, and retention policies have deleted all of
 // them. It fails only if the state can't be read.
 func (s *State) WasUntaggedByPolicy(name oci.Repo, d digest.Digest) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		repo := findRepo(tx, name)
 		tags := keysBelow[oci.Tag](tx, tableTagged, repo.trash().key(string(hashOf(d))), maxTagsDeleted)
 

@@ -29,7 +29,7 @@ func hourTime(tx *bolt.Tx, hour uint32) time.Time {
 // returns the zero time if the manifest is pinned, referenced or kept forever, and ErrManifestUnknown if it is neither
 // in the repository nor in its trash.
 func (s *State) KeptUntil(name oci.Repo, d digest.Digest) (time.Time, error) {
-	return query(s, func(tx *bolt.Tx) (time.Time, error) {
+	return s.query(func(tx *bolt.Tx) (time.Time, error) {
 		repo := findRepo(tx, name)
 		h := hashOf(d)
 
@@ -78,7 +78,7 @@ type Reclaimable struct {
 // Reclaimable forecasts what garbage collection will remove from a repository, earliest first. The list is empty for a
 // deleted repository. Reclaimable fails only if the state can't be read.
 func (s *State) Reclaimable(name oci.Repo) ([]Reclaimable, error) {
-	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
+	return s.query(func(tx *bolt.Tx) ([]Reclaimable, error) {
 		repo := findRepo(tx, name)
 		if repo == 0 {
 			return nil, nil
@@ -94,7 +94,7 @@ func (s *State) Reclaimable(name oci.Repo) ([]Reclaimable, error) {
 func (s *State) ReclaimableBySweep(
 	ctx context.Context, name oci.Repo, include func(oci.Repo) bool,
 ) ([]Reclaimable, error) {
-	return query(s, func(tx *bolt.Tx) ([]Reclaimable, error) {
+	return s.query(func(tx *bolt.Tx) ([]Reclaimable, error) {
 		named, err := Sweep{Repo: name}.selectRepos(tx)
 		if err != nil {
 			return nil, nameUnknown(name)

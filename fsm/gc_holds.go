@@ -77,7 +77,7 @@ func isHeld(tx *bolt.Tx, hour uint32, now uint64) bool {
 // IsHeld reports whether a running backup has paused garbage collection, in which case nodes don't delete blob files.
 // It fails only if the state can't be read.
 func (s *State) IsHeld() (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		return isHeld(tx, readHour(tx), readNumber(tx, keyTime)), nil
 	})
 }

@@ -115,7 +115,7 @@ func pullHour(pull []byte) uint32 { return binary.BigEndian.Uint32(pull[8:]) }
 // A lease expires when its hour begins. For a blob, EndsSoon allows for that, and assumes that the current hour is
 // almost over. Renew doesn't, so there is one hour in which only a new upload or a mount extends the blob's lease.
 func (s *State) EndsSoon(name oci.Repo, d digest.Digest, isBlob bool) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		it := linkItem(findRepo(tx, name), hashOf(d))
 		if !isBlob {
 			it.kind = kindManifest

@@ -184,7 +184,7 @@ func (c *change) previousImage(repo repoID, tag oci.Tag, purged hash) hash {
 // LayersOf lists the blobs that a manifest references, directly or through other manifests. The manifest may be in the
 // trash. LayersOf stops after visiting limit blobs and manifests, and fails only if the state can't be read.
 func (s *State) LayersOf(name oci.Repo, d digest.Digest, limit int) ([]digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
+	return s.query(func(tx *bolt.Tx) ([]digest.Digest, error) {
 		repo := findRepo(tx, name)
 		seen := make(map[hash]bool)
 		var layers []digest.Digest

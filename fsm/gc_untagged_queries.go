@@ -68,7 +68,7 @@ func (s *State) AllUntagged(name oci.Repo) iter.Seq2[Untagged, error] {
 // tagged index, if a push has replaced its own tag. The result is empty for other manifests, and below UntaggedLevel.
 // StatUntagged fails only if the state can't be read.
 func (s *State) StatUntagged(name oci.Repo, d digest.Digest) (Untagged, error) {
-	return query(s, func(tx *bolt.Tx) (Untagged, error) {
+	return s.query(func(tx *bolt.Tx) (Untagged, error) {
 		r := newRemovals(tx, findRepo(tx, name))
 
 		image := r.describeUntagged(manifestItem(r.id, hashOf(d)))
@@ -96,7 +96,7 @@ func (r *removals) describeUntagged(it item) Untagged {
 // IsDormant reports whether the manifest d has neither a reference nor a lease, because the keep-untagged rule keeps
 // it. A Renew gives it a lease. IsDormant fails only if the state can't be read.
 func (s *State) IsDormant(name oci.Repo, d digest.Digest) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		return isDormant(tx, manifestItem(findRepo(tx, name), hashOf(d))), nil
 	})
 }

@@ -34,7 +34,7 @@ type Reason struct {
 // Why explains which tags and leases keep a blob or a manifest in the registry, with up to ten reasons per repository.
 // It fails only if the state can't be read.
 func (s *State) Why(d digest.Digest) ([]Reason, error) {
-	return query(s, func(tx *bolt.Tx) ([]Reason, error) {
+	return s.query(func(tx *bolt.Tx) ([]Reason, error) {
 		var found []Reason
 		err := tx.Bucket(tableNames).ForEach(func(name, _ []byte) error {
 			inRepo, err := reasonsIn(tx, oci.Repo(name), d)
@@ -49,7 +49,7 @@ func (s *State) Why(d digest.Digest) ([]Reason, error) {
 // WhyIn explains which tags and leases keep a blob or a manifest in one repository. It fails only if the state can't be
 // read.
 func (s *State) WhyIn(name oci.Repo, d digest.Digest) ([]Reason, error) {
-	return query(s, func(tx *bolt.Tx) ([]Reason, error) {
+	return s.query(func(tx *bolt.Tx) ([]Reason, error) {
 		return reasonsIn(tx, name, d)
 	})
 }

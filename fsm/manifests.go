@@ -549,7 +549,7 @@ func needKey(repo repoID, referenced hash, created uint64, manifest hash) []byte
 // Manifest returns a manifest with its body. It returns ErrManifestUnknown if the repository doesn't have the manifest,
 // and a *DamagedManifestError if the stored body no longer matches the digest.
 func (s *State) Manifest(name oci.Repo, d digest.Digest) (Manifest, error) {
-	return query(s, func(tx *bolt.Tx) (Manifest, error) {
+	return s.query(func(tx *bolt.Tx) (Manifest, error) {
 		info, err := manifestInfo(tx, name, d)
 		if err != nil {
 			return Manifest{}, err
@@ -562,7 +562,7 @@ func (s *State) Manifest(name oci.Repo, d digest.Digest) (Manifest, error) {
 
 // ManifestBody returns only the body of a manifest. It returns the same errors as Manifest.
 func (s *State) ManifestBody(name oci.Repo, d digest.Digest) ([]byte, error) {
-	return query(s, func(tx *bolt.Tx) ([]byte, error) {
+	return s.query(func(tx *bolt.Tx) ([]byte, error) {
 		body, err := manifestBody(tx, name, d)
 		if err != nil {
 			// A missing body looks like a damaged one, so check whether the manifest exists at all.
@@ -613,7 +613,7 @@ func locationsOf(tx *bolt.Tx, d digest.Digest) []repoID {
 // IntactManifest searches all repositories and the trash for the body of a manifest, so that another node can repair
 // its own copy. It returns ErrManifestUnknown if there is no intact body.
 func (s *State) IntactManifest(d digest.Digest) ([]byte, error) {
-	return query(s, func(tx *bolt.Tx) ([]byte, error) {
+	return s.query(func(tx *bolt.Tx) ([]byte, error) {
 		for _, location := range locationsOf(tx, d) {
 			if body, err := checkedBody(tx, location, "", d); err == nil {
 				return bytes.Clone(body), nil
@@ -744,7 +744,7 @@ func (s *State) Manifests(name oci.Repo, after digest.Digest, limit int) (list [
 // StatManifest returns the metadata of a manifest without reading its body. It returns ErrManifestUnknown if the
 // repository doesn't have the manifest.
 func (s *State) StatManifest(name oci.Repo, d digest.Digest) (ManifestInfo, error) {
-	return query(s, func(tx *bolt.Tx) (ManifestInfo, error) {
+	return s.query(func(tx *bolt.Tx) (ManifestInfo, error) {
 		return manifestInfo(tx, name, d)
 	})
 }

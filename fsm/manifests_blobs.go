@@ -35,7 +35,7 @@ type ImageQuery struct {
 // the manifests that the repository lacks, such as the absent platforms of a sparse index. It reads the records that
 // garbage collection relies on, and parses no manifest. It returns ErrTooManyManifests rather than a partial result.
 func (s *State) ImageBlobs(name oci.Repo, q ImageQuery) (ImageBlobs, error) {
-	return query(s, func(tx *bolt.Tx) (ImageBlobs, error) {
+	return s.query(func(tx *bolt.Tx) (ImageBlobs, error) {
 		repo := findRepo(tx, name)
 		walk := blobWalk{tx: tx, places: []repoID{repo}, remaining: q.MaxBytes, seen: make(map[hash]bool)}
 		if q.WithTrash {

@@ -66,7 +66,7 @@ func IsCopy(by string) bool {
 // IsKept reports whether a manifest is kept for the sake of its digest, because an import has pinned it or a
 // pull-through cache holds it. It fails only if the state can't be read.
 func (s *State) IsKept(name oci.Repo, d digest.Digest) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		policy, err := policyOf(tx, name)
 		if err != nil {
 			return false, err

@@ -37,7 +37,7 @@ func CauseOf(origin model.Origin) Cause {
 // Origins reads the whole repository in one transaction, so it is meant for the state of a backup. It fails only if the
 // state can't be read.
 func (s *State) Origins(name oci.Repo) ([]Untagged, error) {
-	return query(s, func(tx *bolt.Tx) ([]Untagged, error) {
+	return s.query(func(tx *bolt.Tx) ([]Untagged, error) {
 		r := newRemovals(tx, findRepo(tx, name))
 
 		recordOf := r.untaggedRecord

@@ -201,7 +201,7 @@ func (r imageReader) leadsToTag(index hash) bool {
 // NewestParent returns the most recently stored manifest in a repository that references d, or "" if there is none. It
 // fails only if the state can't be read.
 func (s *State) NewestParent(name oci.Repo, d digest.Digest) (digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
+	return s.query(func(tx *bolt.Tx) (digest.Digest, error) {
 		keys := newestParents(tx, findRepo(tx, name), hashOf(d), pastNewest, 1)
 		if len(keys) == 0 {
 			return "", nil
@@ -239,7 +239,7 @@ func (s *State) ReferencesOf(name oci.Repo, d digest.Digest) (parts []digest.Dig
 // HasDeletedParent reports whether a manifest in a repository's trash references d. It fails only if the state can't be
 // read.
 func (s *State) HasDeletedParent(name oci.Repo, d digest.Digest) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		return hasParent(tx, findRepo(tx, name).trash(), hashOf(d)), nil
 	})
 }

@@ -87,7 +87,7 @@ func (s *State) References(name oci.Repo, parsed oci.Parsed) (References, error)
 		return ok && blob.Size == claimed.Size
 	})
 
-	return query(s, func(tx *bolt.Tx) (References, error) {
+	return s.query(func(tx *bolt.Tx) (References, error) {
 		refs := References{Index: index}
 		repo := findRepo(tx, name)
 

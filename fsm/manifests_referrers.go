@@ -400,7 +400,7 @@ func DigestInTag(tag oci.Tag) (digest.Digest, bool) {
 // IsTagged reports whether a manifest is reachable from a tag, either directly or through an index. It returns false if
 // the state can't be read.
 func (s *State) IsTagged(name oci.Repo, d digest.Digest) bool {
-	tagged, _ := query(s, func(tx *bolt.Tx) (bool, error) {
+	tagged, _ := s.query(func(tx *bolt.Tx) (bool, error) {
 		manifest := manifestItem(findRepo(tx, name), hashOf(d))
 		return exists(tx, manifest) && anyTagged(reasons(tx, name, manifest)), nil
 	})
@@ -416,7 +416,7 @@ func (s *State) NamesUntagged(name oci.Repo, tag oci.Tag) bool {
 		return false
 	}
 
-	untagged, err := query(s, func(tx *bolt.Tx) (bool, error) { return namesUntagged(tx, name, tag), nil })
+	untagged, err := s.query(func(tx *bolt.Tx) (bool, error) { return namesUntagged(tx, name, tag), nil })
 	return untagged || err != nil
 }
 
@@ -437,7 +437,7 @@ func namesUntagged(tx *bolt.Tx, name oci.Repo, tag oci.Tag) bool {
 // annotation. It decodes nothing, so it is a cheap way to rule out that a kind of attachment exists. It fails only if
 // the state can't be read.
 func (s *State) ReferrersMention(texts ...string) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		cursor := tx.Bucket(tableReferrers).Cursor()
 		for k, record := cursor.First(); k != nil; k, record = cursor.Next() {
 			if bytes.Equal(record, largeMark) {

@@ -42,7 +42,7 @@ func (s ShortDigest) Matches(d digest.Digest) bool {
 // includePast is true, untagged content and the trash are searched too. CompleteDigest fails only if the state can't be
 // read.
 func (s *State) CompleteDigest(name oci.Repo, short ShortDigest, includePast bool) ([]digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) ([]digest.Digest, error) {
+	return s.query(func(tx *bolt.Tx) ([]digest.Digest, error) {
 		repo := findRepo(tx, name)
 
 		candidates := short.completions(tx, repo)

@@ -129,7 +129,7 @@ func (cmd EvictBlobs) apply(c *change) (Result, error) {
 // again. The state remembers such deletions beyond the undo period, until the repository is empty. WasDeleted fails
 // only if the state can't be read.
 func (s *State) WasDeleted(name oci.Repo, tag oci.Tag, d digest.Digest) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		deleted := tx.Bucket(tableUnwanted).Get(findRepo(tx, name).key(string(tag)))
 		return hash(deleted) == hashOf(d), nil
 	})
@@ -138,7 +138,7 @@ func (s *State) WasDeleted(name oci.Repo, tag oci.Tag, d digest.Digest) (bool, e
 // DeletedImage returns the image that a tag of a mirrored repository had when the tag or the whole repository was
 // deleted, or "" if the state doesn't remember one. It fails only if the state can't be read.
 func (s *State) DeletedImage(name oci.Repo, tag oci.Tag) (digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
+	return s.query(func(tx *bolt.Tx) (digest.Digest, error) {
 		// A repository that was created later has a higher ID.
 		for _, repo := range slices.Backward(slices.Sorted(maps.Keys(reposNamed(tx, name)))) {
 			rec, err := repoOf(tx, repo)
@@ -167,7 +167,7 @@ func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (b
 	h := hashOf(d)
 	keyPrefix := []byte(namePrefix)
 
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		cursor := tx.Bucket(tableNames).Cursor()
 		for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
 			repo := leadingRepo(v)
@@ -192,7 +192,7 @@ func (s *State) HasFromUpstream(upstream, namePrefix string, d digest.Digest) (b
 // blobs. For an index, one complete image among those that it lists is enough, but an attestation isn't. IsComplete
 // returns false if the state can't be read.
 func (s *State) IsComplete(name oci.Repo, d digest.Digest) bool {
-	whole, _ := query(s, func(tx *bolt.Tx) (bool, error) {
+	whole, _ := s.query(func(tx *bolt.Tx) (bool, error) {
 		return isComplete(tx, name, d, new(completeBudget)), nil
 	})
 
@@ -314,7 +314,7 @@ type StoredImage struct {
 // StoredImages returns the images in a repository. A blob can appear in several of them. The last element has no
 // digest, and holds the blobs that no manifest references. StoredImages fails only if the state can't be read.
 func (s *State) StoredImages(name oci.Repo) ([]StoredImage, error) {
-	return query(s, func(tx *bolt.Tx) ([]StoredImage, error) {
+	return s.query(func(tx *bolt.Tx) ([]StoredImage, error) {
 		repo := findRepo(tx, name)
 
 		var images []StoredImage

@@ -52,7 +52,7 @@ func hasSeparateMirrorQuotas(tx *bolt.Tx) bool {
 // HasSeparateMirrorQuotas reports whether SeparateMirrorQuotas has been applied. It fails only if the state can't be
 // read.
 func (s *State) HasSeparateMirrorQuotas() (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) { return hasSeparateMirrorQuotas(tx), nil })
+	return s.query(func(tx *bolt.Tx) (bool, error) { return hasSeparateMirrorQuotas(tx), nil })
 }
 
 // addMirroredUsage adds delta bytes to a policy's counter for an upstream. It does nothing if upstream is empty.
@@ -97,7 +97,7 @@ func hasUpstream(tx *bolt.Tx, name string) bool {
 // IsMirrored reports whether a repository holds the content of an upstream that still exists. It fails only if the
 // state can't be read.
 func (s *State) IsMirrored(name oci.Repo) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		repo, err := repoOf(tx, findRepo(tx, name))
 		return hasUpstream(tx, repo.Upstream), err
 	})
@@ -106,7 +106,7 @@ func (s *State) IsMirrored(name oci.Repo) (bool, error) {
 // MirroredUsage returns how many bytes of a policy's usage belong to mirrored repositories, and so don't count against
 // pushes. It returns 0 before SeparateMirrorQuotas, and fails only if the state can't be read.
 func (s *State) MirroredUsage(policyKey string) (int64, error) {
-	return query(s, func(tx *bolt.Tx) (int64, error) { return mirroredUsage(tx, policyKey), nil })
+	return s.query(func(tx *bolt.Tx) (int64, error) { return mirroredUsage(tx, policyKey), nil })
 }
 
 // fitsMirrored reports whether the policy's quota has space for size more bytes of mirrored content.

@@ -55,7 +55,7 @@ func TestPinLastsUntilItsImageIsDeleted(t *testing.T) {
 				t.Errorf("the layer is kept by %+v, %v; want pinned: %t", reasons, err, tt.stays)
 			}
 
-			hasLease, err := query(s.State, func(tx *bolt.Tx) (bool, error) {
+			hasLease, err := s.State.query(func(tx *bolt.Tx) (bool, error) {
 				first, _ := tx.Bucket(tableLeases).Cursor().First()
 				return first != nil, nil
 			})

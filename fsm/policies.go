@@ -339,13 +339,13 @@ func (cmd PutPolicy) update(policy Policy) (Policy, error) {
 
 // Policies returns all policies, sorted by pattern and namespace. It fails only if the state can't be read.
 func (s *State) Policies() ([]PolicyUse, error) {
-	return query(s, allPolicies)
+	return s.query(allPolicies)
 }
 
 // MatchingPolicies returns the policies that match a repository, or all repositories of a policy pattern, most specific
 // first. Unlike PoliciesOf, it includes overridden rules. It fails only if the state can't be read.
 func (s *State) MatchingPolicies(name string) ([]PolicyUse, error) {
-	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) { return policiesOf(tx, oci.Repo(name)) })
+	return s.query(func(tx *bolt.Tx) ([]PolicyUse, error) { return policiesOf(tx, oci.Repo(name)) })
 }
 
 // PoliciesOf returns the policies that match a repository, most specific first, and the effective rules that result
@@ -358,7 +358,7 @@ func (s *State) PoliciesOf(r oci.Repo) (applied []PolicyUse, rules Policy, err e
 // with the same key. The name can be a repository or a policy pattern. PoliciesWith fails only if the state can't
 // be read.
 func (s *State) PoliciesWith(draft Policy, name string) (applied []PolicyUse, rules Policy, err error) {
-	applied, err = query(s, func(tx *bolt.Tx) ([]PolicyUse, error) {
+	applied, err = s.query(func(tx *bolt.Tx) ([]PolicyUse, error) {
 		return policiesWith(tx, draft, name)
 	})
 	if err != nil {

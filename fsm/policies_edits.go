@@ -113,7 +113,7 @@ func (c *change) editPolicy(cmd EditPolicy) (Result, error) {
 
 // TryPolicy is a dry run of an EditPolicy. It returns the policy before and after the change, or the command's error.
 func (s *State) TryPolicy(cmd EditPolicy) (PolicyResult, error) {
-	return query(s, cmd.result)
+	return s.query(cmd.result)
 }
 
 // result computes the policy that the command would produce, without storing it.

@@ -159,7 +159,7 @@ func (s *State) CheckQuota(name oci.Repo, scanning bool, uploading func(matches 
 // QuotasWithoutSpace returns the policies of a repository whose quotas have no space for a push of size more bytes. It
 // fails only if the state can't be read.
 func (s *State) QuotasWithoutSpace(name oci.Repo, size int64) ([]PolicyUse, error) {
-	return query(s, func(tx *bolt.Tx) ([]PolicyUse, error) {
+	return s.query(func(tx *bolt.Tx) ([]PolicyUse, error) {
 		policies, err := policiesOf(tx, name)
 		return slices.DeleteFunc(policies, func(policy PolicyUse) bool { return policy.fitsPush(tx, size) }), err
 	})

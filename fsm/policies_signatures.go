@@ -41,7 +41,7 @@ func SignerRuleOf(applied []PolicyUse) SignerRule {
 
 // SignerRule returns the signature requirements for a repository. It fails only if the state can't be read.
 func (s *State) SignerRule(name oci.Repo) (SignerRule, error) {
-	return query(s, func(tx *bolt.Tx) (SignerRule, error) {
+	return s.query(func(tx *bolt.Tx) (SignerRule, error) {
 		// This query runs for every pull, so return early if the registry has no policies at all.
 		if !hasPrefix(tx, tablePolicies, nil) {
 			return SignerRule{}, nil

@@ -303,7 +303,7 @@ type RepoInfo struct {
 // RepoInfo returns the size and the last activity of a repository. It returns ErrNameUnknown if the repository doesn't
 // exist.
 func (s *State) RepoInfo(name oci.Repo) (RepoInfo, error) {
-	return query(s, func(tx *bolt.Tx) (RepoInfo, error) { return readRepoInfo(tx, findRepo(tx, name), name) })
+	return s.query(func(tx *bolt.Tx) (RepoInfo, error) { return readRepoInfo(tx, findRepo(tx, name), name) })
 }
 
 func readRepoInfo(tx *bolt.Tx, repo repoID, name oci.Repo) (RepoInfo, error) {
@@ -327,7 +327,7 @@ func readRepoInfo(tx *bolt.Tx, repo repoID, name oci.Repo) (RepoInfo, error) {
 // HasOwnImages reports whether any repository has images that don't come from an upstream. It reads at most one small
 // record for each repository, and fails only if the state can't be read.
 func (s *State) HasOwnImages() (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		cursor := tx.Bucket(tableRepos).Cursor()
 		for k, v := cursor.First(); k != nil; k, v = cursor.Next() {
 			var rec repoRecord
@@ -366,7 +366,7 @@ func FromMillis[T int64 | uint64](ms T) time.Time {
 // Counts returns how many repositories, manifests, tags and blobs the registry has. It fails only if the state can't be
 // read.
 func (s *State) Counts() (Counts, error) {
-	return query(s, func(tx *bolt.Tx) (Counts, error) {
+	return s.query(func(tx *bolt.Tx) (Counts, error) {
 		counts, _, err := read[Counts](tx, tableMeta, keyCounts)
 		return counts, err
 	})
@@ -390,7 +390,7 @@ type ListedRepo struct {
 // ListedRepos describes the named repositories, and leaves out those that don't exist. It reads them all in one
 // transaction, so callers should pass no more than a few hundred names.
 func (s *State) ListedRepos(names ...oci.Repo) ([]ListedRepo, error) {
-	return query(s, func(tx *bolt.Tx) ([]ListedRepo, error) {
+	return s.query(func(tx *bolt.Tx) ([]ListedRepo, error) {
 		moves := tx.Bucket(tableMoves).Cursor()
 		history := tx.Bucket(tableHistory)
 

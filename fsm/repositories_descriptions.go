@@ -78,7 +78,7 @@ func (c *change) replaceText(k []byte, text *string) {
 // Readme returns a repository's README as Markdown, or "" if it has none. It returns ErrNameUnknown if the repository
 // doesn't exist. The description is part of RepoInfo.
 func (s *State) Readme(name oci.Repo) (string, error) {
-	return query(s, func(tx *bolt.Tx) (string, error) {
+	return s.query(func(tx *bolt.Tx) (string, error) {
 		repo := findRepo(tx, name)
 		if repo == 0 {
 			return "", ErrNameUnknown

@@ -79,7 +79,7 @@ func (c *contentChanges) lastIndex(repo repoID) uint64 {
 func (s *State) ContentVersion(name oci.Repo) (ContentVersion, error) {
 	installs := s.Installs()
 
-	return query(s, func(tx *bolt.Tx) (ContentVersion, error) {
+	return s.query(func(tx *bolt.Tx) (ContentVersion, error) {
 		repo := findRepo(tx, name)
 		if repo == 0 {
 			return ContentVersion{}, nameUnknown(name)
@@ -95,7 +95,7 @@ func (s *State) ContentVersion(name oci.Repo) (ContentVersion, error) {
 // indexes that list it, and their attachments. As long as the stamp stays the same, so do the image's reports and
 // signatures. The stamp is 0 if there is no related manifest. ImageStamp fails only if the state can't be read.
 func (s *State) ImageStamp(name oci.Repo, d digest.Digest) (uint64, error) {
-	return query(s, func(tx *bolt.Tx) (uint64, error) {
+	return s.query(func(tx *bolt.Tx) (uint64, error) {
 		checksum := sha256.New()
 		walk := stampWalk{tx: tx, repo: findRepo(tx, name), out: checksum, seen: make(map[hash]bool)}
 		if err := walk.addWithIndexes(hashOf(d)); err != nil {

@@ -70,7 +70,7 @@ func (cmd PutAllowlistEntry) apply(c *change) (Result, error) {
 
 // Allowlist returns all entries, sorted by namespace, pattern and ID. It fails only if the state can't be read.
 func (s *State) Allowlist() ([]AllowlistEntry, error) {
-	return query(s, func(tx *bolt.Tx) ([]AllowlistEntry, error) { return readAllowlist(tx, "") })
+	return s.query(func(tx *bolt.Tx) ([]AllowlistEntry, error) { return readAllowlist(tx, "") })
 }
 
 func readAllowlist(tx *bolt.Tx, namePrefix string) ([]AllowlistEntry, error) {

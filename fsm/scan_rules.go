@@ -123,7 +123,7 @@ func ScanGatesOf(matching []PolicyUse) []ScanGate {
 
 // ScanGates returns the gates of a repository. It fails only if the state can't be read.
 func (s *State) ScanGates(repo oci.Repo) ([]ScanGate, error) {
-	return query(s, func(tx *bolt.Tx) ([]ScanGate, error) {
+	return s.query(func(tx *bolt.Tx) ([]ScanGate, error) {
 		if readNumber(tx, keyScanRules) == 0 {
 			return nil, nil
 		}
@@ -152,13 +152,13 @@ type scanRulesCache struct {
 // ScanRulesVersion returns a number that changes with the allowlist and with the policies' rules about scans. It fails
 // only if the state can't be read.
 func (s *State) ScanRulesVersion() (uint64, error) {
-	return query(s, func(tx *bolt.Tx) (uint64, error) { return readNumber(tx, keyScanRules), nil })
+	return s.query(func(tx *bolt.Tx) (uint64, error) { return readNumber(tx, keyScanRules), nil })
 }
 
 // ScanRules returns the rules for a repository. They are shared, and must not be modified. It fails only if the state
 // can't be read.
 func (s *State) ScanRules(repo oci.Repo) (ScanRules, error) {
-	return query(s, func(tx *bolt.Tx) (ScanRules, error) { return s.scanRules.get(tx, repo) })
+	return s.query(func(tx *bolt.Tx) (ScanRules, error) { return s.scanRules.get(tx, repo) })
 }
 
 func (c *scanRulesCache) get(tx *bolt.Tx, repo oci.Repo) (ScanRules, error) {

@@ -120,27 +120,27 @@ func Open(cfg Config) (*Machine, error) {
 // Size returns the size of the state in bytes, including the free pages in its file. A snapshot for another node is
 // just as large. Size returns 0 if the state can't be read.
 func (s *State) Size() int64 {
-	size, _ := query(s, func(tx *bolt.Tx) (int64, error) { return tx.Size(), nil })
+	size, _ := s.query(func(tx *bolt.Tx) (int64, error) { return tx.Size(), nil })
 	return size
 }
 
 // Time returns the leader's timestamp on the last applied command. Invites expire according to this time. Time fails
 // only if the state can't be read.
 func (s *State) Time() (time.Time, error) {
-	return query(s, func(tx *bolt.Tx) (time.Time, error) {
+	return s.query(func(tx *bolt.Tx) (time.Time, error) {
 		return time.UnixMilli(int64(readNumber(tx, keyTime))), nil
 	})
 }
 
 // Term returns the Raft term of the last applied entry. It fails only if the state can't be read.
 func (s *State) Term() (uint64, error) {
-	return query(s, func(tx *bolt.Tx) (uint64, error) {
+	return s.query(func(tx *bolt.Tx) (uint64, error) {
 		return readNumber(tx, keyTerm), nil
 	})
 }
 
 // query runs fn in a read transaction and returns its result.
-func query[T any](s *State, fn func(*bolt.Tx) (T, error)) (T, error) {
+func (s *State) query[T any](fn func(*bolt.Tx) (T, error)) (T, error) {
 	var result T
 	err := s.applier.view(func(tx *bolt.Tx) error {
 		var err error

@@ -256,7 +256,7 @@ func (cmd DeleteTags) apply(c *change) (Result, error) {
 // ResolveTag returns the digest that a tag points at. It returns ErrManifestUnknown if the tag or the repository
 // doesn't exist.
 func (s *State) ResolveTag(name oci.Repo, tag oci.Tag) (digest.Digest, error) {
-	return query(s, func(tx *bolt.Tx) (digest.Digest, error) {
+	return s.query(func(tx *bolt.Tx) (digest.Digest, error) {
 		_, h := readTag(tx, findRepo(tx, name), tag)
 		if h == "" {
 			return "", fmt.Errorf("%w: tag %s in %s", ErrManifestUnknown, tag, name)
@@ -284,7 +284,7 @@ func (s *State) Tags(name oci.Repo, after string, limit int) (tags []oci.Tag, mo
 
 // TagsOf lists up to limit tags that point at a manifest, in byte order. It fails only if the state can't be read.
 func (s *State) TagsOf(name oci.Repo, d digest.Digest, limit int) ([]oci.Tag, error) {
-	return query(s, func(tx *bolt.Tx) ([]oci.Tag, error) {
+	return s.query(func(tx *bolt.Tx) ([]oci.Tag, error) {
 		return keysBelow[oci.Tag](tx, tableTagged, findRepo(tx, name).key(string(hashOf(d))), limit), nil
 	})
 }
@@ -423,7 +423,7 @@ func (s *State) TagsByTime(name oci.Repo, after string, limit int) (tags []TagIn
 
 // StatTag describes one tag. It returns ErrManifestUnknown if the tag or its repository doesn't exist.
 func (s *State) StatTag(name oci.Repo, tag oci.Tag) (TagInfo, error) {
-	return query(s, func(tx *bolt.Tx) (TagInfo, error) {
+	return s.query(func(tx *bolt.Tx) (TagInfo, error) {
 		repo := findRepo(tx, name)
 		position, _ := readTag(tx, repo, tag)
 		if position == "" {

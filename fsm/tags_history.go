@@ -251,7 +251,7 @@ func readHistory(tx *bolt.Tx, repo repoID, tag oci.Tag, limit int) ([]move, erro
 // History returns up to limit entries of a tag's history, newest first. A deleted tag keeps its history as long as it
 // can be restored. History fails only if the state can't be read.
 func (s *State) History(name oci.Repo, tag oci.Tag, limit int) ([]Move, error) {
-	return query(s, func(tx *bolt.Tx) ([]Move, error) {
+	return s.query(func(tx *bolt.Tx) ([]Move, error) {
 		stored, err := readHistory(tx, findRepo(tx, name), tag, limit)
 
 		moves := make([]Move, 0, len(stored))

@@ -155,7 +155,7 @@ func TestLongHistoriesAreRemovedInSteps(t *testing.T) {
 	must(t, s, setPolicy(Policy{Pattern: "**", Undo: 1}))
 
 	length := func() int {
-		keys, err := query(s.State, func(tx *bolt.Tx) ([][]byte, error) {
+		keys, err := s.State.query(func(tx *bolt.Tx) ([][]byte, error) {
 			return historyKeys(tx, findRepo(tx, "app"), "latest", 2*maxSweptMoves), nil
 		})
 		succeed(t, err)
@@ -235,7 +235,7 @@ func TestLargeDocumentsAreDecodedOnce(t *testing.T) {
 		checkConsistent(t, s)
 
 		for range 2 {
-			sizes, err := DecodeDocuments(s.State, KindInUse, measure)
+			sizes, err := s.State.DecodeDocuments(KindInUse, measure)
 			if err != nil || sizes[0] != size || decodings != i+1 {
 				t.Errorf("document sizes = %v, %v after %d decodings; want %d after %d", sizes, err, decodings, size, i+1)
 			}

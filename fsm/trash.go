@@ -112,7 +112,7 @@ func (s *State) TrashedTags(name oci.Repo, glob, from string, limit int) (items 
 // TrashedImages returns the first entry that Trash lists for each image whose digest starts with short. There is
 // usually at most one such image. TrashedImages fails only if the state can't be read.
 func (s *State) TrashedImages(name oci.Repo, short ShortDigest) ([]Deleted, error) {
-	return query(s, func(tx *bolt.Tx) ([]Deleted, error) {
+	return s.query(func(tx *bolt.Tx) ([]Deleted, error) {
 		repo := findRepo(tx, name)
 
 		// If only a tag was deleted, its manifest is still in the repository.

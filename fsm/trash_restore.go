@@ -76,7 +76,7 @@ func (c *change) findDeletedRepo(name oci.Repo) repoID {
 // DeletedUpstream returns the upstream of the deleted repository that RestoreRepository would restore. It returns "" if
 // there is no such repository or if it wasn't mirrored, and fails only if the state can't be read.
 func (s *State) DeletedUpstream(name oci.Repo) (string, error) {
-	return query(s, func(tx *bolt.Tx) (string, error) {
+	return s.query(func(tx *bolt.Tx) (string, error) {
 		for _, k := range keysBelow[string](tx, tableDeleted, prefix(string(name)), maxPurging) {
 			rec, err := repoOf(tx, trailingRepo(k))
 			if err != nil || !rec.Purging {
@@ -91,7 +91,7 @@ func (s *State) DeletedUpstream(name oci.Repo) (string, error) {
 // DeletedBody returns the body of a deleted manifest, for use in RestoreManifest. It returns nil if the manifest isn't
 // in the trash or has been pushed again, and a *DamagedManifestError if the stored body no longer matches the digest.
 func (s *State) DeletedBody(name oci.Repo, d digest.Digest) ([]byte, error) {
-	return query(s, func(tx *bolt.Tx) ([]byte, error) {
+	return s.query(func(tx *bolt.Tx) ([]byte, error) {
 		repo := findRepo(tx, name)
 		h := hashOf(d)
 		if exists(tx, manifestItem(repo, h)) || !exists(tx, manifestItem(repo.trash(), h)) {
@@ -343,7 +343,7 @@ func isTrashed(tx *bolt.Tx, repo repoID, tag oci.Tag, h hash) bool {
 // AreTrashed reports whether all the tags are in a repository's trash, and pointed at d when they were deleted. It
 // fails only if the state can't be read.
 func (s *State) AreTrashed(name oci.Repo, d digest.Digest, tags ...oci.Tag) (bool, error) {
-	return query(s, func(tx *bolt.Tx) (bool, error) {
+	return s.query(func(tx *bolt.Tx) (bool, error) {
 		repo := findRepo(tx, name)
 		for _, tag := range tags {
 			if !isTrashed(tx, repo, tag, hashOf(d)) {

@@ -91,7 +91,7 @@ func InUseLists(state *fsm.State) ([]InUseList, error) {
 // readInUse returns the lists that are in effect. It also returns the documents that are left over from removed
 // accounts, in the order in which they can be deleted.
 func readInUse(state *fsm.State) (lists []InUseList, orphans []fsm.Document, err error) {
-	stored, err := fsm.DecodeDocuments(state, fsm.KindInUse, decodeInUse)
+	stored, err := state.DecodeDocuments(fsm.KindInUse, decodeInUse)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -28,13 +28,13 @@ func (p accessPages) route() {
 	p.mux.Handle("POST /-/access/user", p.form(p.addUser))
 	p.mux.Handle("POST /-/access/robot", p.form(p.addRobot))
 	p.mux.Handle("POST /-/access/secret", p.form(p.newSecret))
-	p.mux.Handle("POST /-/access/change", submit(p.UI, client.ChangePrincipal, parseChange))
-	p.mux.Handle("POST /-/access/remove", submit(p.UI, client.RemovePrincipal, parseRemoval))
+	p.mux.Handle("POST /-/access/change", p.UI.submit(client.ChangePrincipal, parseChange))
+	p.mux.Handle("POST /-/access/remove", p.UI.submit(client.RemovePrincipal, parseRemoval))
 	p.mux.Handle("POST /-/access/grant", p.form(p.addGrant))
-	p.mux.Handle("POST /-/access/revoke", submit(p.UI, client.RevokeGrant, parseGrant))
-	p.mux.Handle("POST /-/access/group/add", submit(p.UI, client.AddMembers, parseMembers))
-	p.mux.Handle("POST /-/access/group/remove", submit(p.UI, client.RemoveMembers, parseMembers))
-	p.mux.Handle("POST /-/access/token/revoke", submit(p.UI, client.RevokeUserToken, parseToken))
+	p.mux.Handle("POST /-/access/revoke", p.UI.submit(client.RevokeGrant, parseGrant))
+	p.mux.Handle("POST /-/access/group/add", p.UI.submit(client.AddMembers, parseMembers))
+	p.mux.Handle("POST /-/access/group/remove", p.UI.submit(client.RemoveMembers, parseMembers))
+	p.mux.Handle("POST /-/access/token/revoke", p.UI.submit(client.RevokeUserToken, parseToken))
 }
 
 func parseToken(form url.Values) client.UserTokenRequest {

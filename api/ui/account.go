@@ -21,7 +21,7 @@ func (p accountPage) route() {
 	p.mux.Handle("GET /-/account", p.page(needs(httpguard.Account), p.account))
 	p.mux.Handle("POST /-/account/password", p.form(p.changePassword))
 	p.mux.Handle("POST /-/account/token", p.form(p.addToken))
-	p.mux.Handle("POST /-/account/token/revoke", submit(p.UI, client.RevokeToken, parseName))
+	p.mux.Handle("POST /-/account/token/revoke", p.UI.submit(client.RevokeToken, parseName))
 }
 
 func parseName(form url.Values) client.NameRequest {

@@ -17,8 +17,8 @@ type allowlistPages struct{ *UI }
 
 func (p allowlistPages) route() {
 	p.mux.Handle("GET /-/allowlist", p.page(needs(httpguard.ManageUnlessOpen), asPage(p.list)))
-	p.mux.Handle("POST /-/allowlist/add", submit(p.UI, client.AddAllowlistEntry, parseAllowlistEntry))
-	p.mux.Handle("POST /-/allowlist/remove", submit(p.UI, client.RemoveAllowlistEntry, parseAllowlistKey))
+	p.mux.Handle("POST /-/allowlist/add", p.UI.submit(client.AddAllowlistEntry, parseAllowlistEntry))
+	p.mux.Handle("POST /-/allowlist/remove", p.UI.submit(client.RemoveAllowlistEntry, parseAllowlistKey))
 }
 
 func parseAllowlistKey(form url.Values) client.AllowlistKey {

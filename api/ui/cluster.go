@@ -16,8 +16,8 @@ type clusterPage struct{ *UI }
 
 func (p clusterPage) route() {
 	p.mux.Handle("GET /-/cluster", p.page(needs(httpguard.Status), p.nodes))
-	p.mux.Handle("POST /-/cluster/invite/revoke", submit(p.UI, client.RevokeInvite, parseName))
-	p.mux.Handle("POST /-/cluster/set", submit(p.UI, client.SetReplication, parseReplication))
+	p.mux.Handle("POST /-/cluster/invite/revoke", p.UI.submit(client.RevokeInvite, parseName))
+	p.mux.Handle("POST /-/cluster/set", p.UI.submit(client.SetReplication, parseReplication))
 }
 
 // parseReplication reads the replication settings form. Zero is a valid setting, so a value that isn't a number becomes

@@ -57,7 +57,7 @@ func mayChangeSettings(s *httpguard.Session) bool {
 }
 
 // submit returns the handler for a form that makes a single admin API call. parse builds the request from the form.
-func submit[In, Out any](p *UI, call client.Call[In, Out], parse func(url.Values) In) http.Handler {
+func (p *UI) submit[In, Out any](call client.Call[In, Out], parse func(url.Values) In) http.Handler {
 	return p.form(func(w http.ResponseWriter, r *http.Request) error {
 		_, err := admin.CallFromPage(p.admin, request.Of(w), r, call, parse(r.PostForm))
 		return err

@@ -20,7 +20,7 @@ type inUsePage struct{ *UI }
 
 func (p inUsePage) route() {
 	p.mux.Handle("GET /-/in-use", p.page(needs(httpguard.AdminUnlessOpen), p.list))
-	p.mux.Handle("POST /-/in-use/remove", submit(p.UI, client.RemoveInUse, parseName))
+	p.mux.Handle("POST /-/in-use/remove", p.UI.submit(client.RemoveInUse, parseName))
 }
 
 func (p inUsePage) list(r *http.Request, s *httpguard.Session) (html.Body, error) {

@@ -16,7 +16,7 @@ type namespaceList struct{ *UI }
 
 func (p namespaceList) route() {
 	p.mux.Handle("GET /-/namespaces", p.page(needs(httpguard.Manage), p.show))
-	p.mux.Handle("POST /-/namespace/add", submit(p.UI, client.AddNamespace, parseNamespace))
+	p.mux.Handle("POST /-/namespace/add", p.UI.submit(client.AddNamespace, parseNamespace))
 }
 
 func (p namespaceList) show(r *http.Request, s *httpguard.Session) (html.Body, error) {

@@ -16,7 +16,7 @@ type limitsPage struct{ *UI }
 
 func (p limitsPage) route() {
 	p.mux.Handle("GET /-/limits", p.page(needs(httpguard.Manage), p.show))
-	p.mux.Handle("POST /-/limits", submit(p.UI, client.SetOwnerLimits, parseLimits))
+	p.mux.Handle("POST /-/limits", p.UI.submit(client.SetOwnerLimits, parseLimits))
 }
 
 func (p limitsPage) show(r *http.Request, s *httpguard.Session) (html.Body, error) {

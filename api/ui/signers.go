@@ -19,9 +19,9 @@ type signerPages struct{ *UI }
 
 func (p signerPages) route() {
 	p.mux.Handle("GET /-/signers", p.page(needs(httpguard.ManageUnlessOpen), asPage(p.list)))
-	p.mux.Handle("POST /-/signer/add", submit(p.UI, client.AddSigner, parseSigner))
-	p.mux.Handle("POST /-/signer/set", submit(p.UI, client.SetSigner, parseSigner))
-	p.mux.Handle("POST /-/signer/remove", submit(p.UI, client.RemoveSigner, parseName))
+	p.mux.Handle("POST /-/signer/add", p.UI.submit(client.AddSigner, parseSigner))
+	p.mux.Handle("POST /-/signer/set", p.UI.submit(client.SetSigner, parseSigner))
+	p.mux.Handle("POST /-/signer/remove", p.UI.submit(client.RemoveSigner, parseName))
 }
 
 func parseSigner(form url.Values) client.Signer {

@@ -27,14 +27,14 @@ func (p upstreamPages) route() {
 
 	p.mux.Handle("POST /-/upstream/add", p.form(p.save(client.AddUpstream)))
 	p.mux.Handle("POST /-/upstream/set", p.form(p.save(client.SetUpstream)))
-	p.mux.Handle("POST /-/upstream/sync", submit(p.UI, client.SyncUpstream, parseUpstreamName))
+	p.mux.Handle("POST /-/upstream/sync", p.UI.submit(client.SyncUpstream, parseUpstreamName))
 	p.mux.Handle("POST /-/upstream/test",
 		submitWithNotice(p.UI, client.TestUpstream, parseUpstreamName, upstreamTestedNotice))
 	p.mux.Handle("POST /-/upstream/remove",
 		submitWithNotice(p.UI, client.RemoveUpstream, parseUpstreamRemoval, upstreamRemovedNotice))
 	p.mux.Handle("POST /-/upstream/accept",
 		submitWithNotice(p.UI, client.AcceptMove, parsePendingUpdate, updateAcceptedNotice))
-	p.mux.Handle("POST /-/upstream/unblock", submit(p.UI, client.UnblockImage, parseBlockedImage))
+	p.mux.Handle("POST /-/upstream/unblock", p.UI.submit(client.UnblockImage, parseBlockedImage))
 }
 
 func parseBlockedImage(form url.Values) client.BlockedImage {

@@ -125,7 +125,7 @@ func (p *planner) hasAdmin(r Robot) bool {
 
 // keepsAdmin reports whether the robot will be an administrator once the file is applied.
 func (p *planner) keepsAdmin(r Robot) bool {
-	kept := remaining(p, p.file.Grants, p.current.Grants, grantName)
+	kept := p.remaining(p.file.Grants, p.current.Grants, grantName)
 
 	return slices.ContainsFunc(slices.Concat(p.current.Grants, p.file.Grants), func(g client.Grant) bool {
 		_, isKept := kept[grantName(g)]
@@ -149,7 +149,7 @@ func (p *planner) isUser(name string) bool {
 // hasRobot returns a function that reports whether a robot will exist once the file is applied. The caller's own robot
 // always counts as existing, because it is never pruned.
 func (p *planner) hasRobot() func(name string) bool {
-	robots := remaining(p, p.file.Robots, p.current.Robots, Robot.name)
+	robots := p.remaining(p.file.Robots, p.current.Robots, Robot.name)
 	return func(name string) bool { return robots[name].Name != "" || p.isCallersRobot(name) }
 }
 
@@ -168,7 +168,7 @@ func (p *planner) robots() changes {
 				return p.lockout()
 			}
 
-			queue(p, c, client.RemovePrincipal, client.RemovalRequest{Name: r.Name, Kind: kindRobot})
+			p.queue(c, client.RemovePrincipal, client.RemovalRequest{Name: r.Name, Kind: kindRobot})
 			return nil
 		},
 	}.plan(p)
@@ -231,9 +231,9 @@ func (p *planner) addRobot(c *Change, r Robot, request client.PrincipalChange) {
 	}
 
 	c.needsAccessControl = true
-	queue(p, creation, client.AddRobot, client.RobotRequest{Name: r.Name, Namespace: string(p.Namespace), NoSecret: true})
+	p.queue(creation, client.AddRobot, client.RobotRequest{Name: r.Name, Namespace: string(p.Namespace), NoSecret: true})
 	if request != (client.PrincipalChange{Name: r.Name}) {
-		queue(p, c, client.ChangePrincipal, request)
+		p.queue(c, client.ChangePrincipal, request)
 	}
 }
 
@@ -252,8 +252,8 @@ func (p *planner) checkNamespaceRobot(old *Robot, r Robot) error {
 }
 
 func (p *planner) updateRobot(c *Change, old, r Robot, request client.PrincipalChange) {
-	compare(c, &old, r)
-	queue(p, c, client.ChangePrincipal, request)
+	c.compare(&old, r)
+	p.queue(c, client.ChangePrincipal, request)
 
 	if p.isCallersRobot(r.Name) {
 		c.stage = stageCaller
@@ -272,7 +272,7 @@ func (p *planner) updateRobot(c *Change, old, r Robot, request client.PrincipalC
 		c.stage = stageSwitch
 	}
 	if c.stage == stageSwitch && narrows {
-		queue(p, c.addInterim(), client.ChangePrincipal, interim.request(old))
+		p.queue(c.addInterim(), client.ChangePrincipal, interim.request(old))
 	}
 }
 
@@ -355,7 +355,7 @@ func (p *planner) grants() changes {
 			g.Namespace = string(p.Namespace)
 			c.stage = stageWiden
 			c.needsAccessControl = true
-			queue(p, c, client.AddGrant, g)
+			p.queue(c, client.AddGrant, g)
 			return auth.Grant{Subject: g.Subject, Right: permission, Pattern: g.Pattern}.Validate()
 		},
 		remove: func(c *Change, g client.Grant) error {
@@ -374,7 +374,7 @@ func (p *planner) grants() changes {
 			}
 
 			c.access.grant = &g
-			queue(p, c, client.RevokeGrant, g)
+			p.queue(c, client.RevokeGrant, g)
 			return nil
 		},
 	}.plan(p)
@@ -442,10 +442,10 @@ func (p *planner) trust() changes {
 				c.stage = stageCaller
 			default:
 				c.stage = stageSwitch
-				queue(p, c.addInterim(), client.RemoveTrustRule, client.NameRequest{Name: r.Name})
+				p.queue(c.addInterim(), client.RemoveTrustRule, client.NameRequest{Name: r.Name})
 			}
 
-			compare(c, old, r)
+			c.compare(old, r)
 			if old != nil && len(c.Details) == 0 {
 				return nil
 			}
@@ -454,7 +454,7 @@ func (p *planner) trust() changes {
 			}
 
 			c.needsAccessControl = true
-			queue(p, c, client.AddTrustRule, client.TrustRequest{Rule: r, Replace: old != nil})
+			p.queue(c, client.AddTrustRule, client.TrustRequest{Rule: r, Replace: old != nil})
 			return errors.Join(p.checkHost(r.Issuer), checkStorable(c, r))
 		},
 		remove: func(c *Change, r client.TrustRule) error {
@@ -462,7 +462,7 @@ func (p *planner) trust() changes {
 				return p.lockout()
 			}
 
-			queue(p, c, client.RemoveTrustRule, client.NameRequest{Name: r.Name})
+			p.queue(c, client.RemoveTrustRule, client.NameRequest{Name: r.Name})
 			return nil
 		},
 	}.plan(p)
@@ -481,7 +481,7 @@ func (p *planner) providers(ctx context.Context) changes {
 				return errLockout
 			}
 
-			queue(p, c, client.RemoveProvider, client.NameRequest{Name: entry.Name})
+			p.queue(c, client.RemoveProvider, client.NameRequest{Name: entry.Name})
 			return nil
 		},
 	}.plan(p)
@@ -489,7 +489,7 @@ func (p *planner) providers(ctx context.Context) changes {
 
 // putProvider plans the creation of an identity provider, or its replacement if old isn't nil.
 func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, entry provider) error {
-	compare(c, old, entry)
+	c.compare(old, entry)
 	c.needsAccessControl = true
 
 	switch {
@@ -529,7 +529,7 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 	}
 
 	if suspends {
-		queue(p, c.addInterim(), client.AddProvider, suspendProvider(entry.Name))
+		p.queue(c.addInterim(), client.AddProvider, suspendProvider(entry.Name))
 	}
 
 	// Shown returns a copy, which keeps the secret out of the caller's File.
@@ -565,7 +565,7 @@ func (p *planner) tryAndQueue(ctx context.Context, c *Change, request client.Pro
 		p.Warn("provider " + request.Provider.Name + ": " + check.Describe())
 	}
 
-	queue(p, c, client.AddProvider, request)
+	p.queue(c, client.AddProvider, request)
 	return nil
 }
 

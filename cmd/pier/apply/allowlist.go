@@ -24,12 +24,12 @@ func (p *planner) allowlist() changes {
 		name:  allowlistName,
 		put:   p.putAllowlistEntry,
 		remove: func(c *Change, old client.AllowlistEntry) error {
-			queue(p, c, client.RemoveAllowlistEntry, old.AllowlistKey)
+			p.queue(c, client.RemoveAllowlistEntry, old.AllowlistKey)
 			return nil
 		},
 	}
 
-	active := remaining(p, nil, entries.have, allowlistName)
+	active := p.remaining(nil, entries.have, allowlistName)
 	entries.want = slices.DeleteFunc(slices.Clone(p.file.Allowlist), func(entry client.AllowlistEntry) bool {
 		expires, err := entry.Check(time.Now())
 		if err != nil || expires.After(time.Now()) {
@@ -58,17 +58,17 @@ func (p *planner) putAllowlistEntry(c *Change, old *client.AllowlistEntry, entry
 
 	entry.Namespace = string(p.Namespace)
 	entry.Expires = formatExpiry(expires)
-	compare(c, old, entry)
+	c.compare(old, entry)
 
 	if !expires.After(time.Now()) {
-		queue(p, c, client.RemoveAllowlistEntry, entry.AllowlistKey)
+		p.queue(c, client.RemoveAllowlistEntry, entry.AllowlistKey)
 		return nil
 	}
 
 	if old == nil || entry.Expires > old.Expires {
 		c.stage = stageWiden
 	}
-	queue(p, c, client.AddAllowlistEntry, entry)
+	p.queue(c, client.AddAllowlistEntry, entry)
 	return nil
 }
 

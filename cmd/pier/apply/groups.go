@@ -47,7 +47,7 @@ func (p *planner) groups() []Change {
 
 	p.checkGroups()
 
-	groups := remaining(p, p.file.Groups, p.current.Groups, group.name)
+	groups := p.remaining(p.file.Groups, p.current.Groups, group.name)
 	groupsOf := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		for _, member := range groups[name].Members {
@@ -114,7 +114,7 @@ func (p *planner) setGroups(c *Change, user client.Principal, groups []string) e
 		return nil
 	}
 
-	queue(p, c, client.ChangePrincipal, groupsRequest(user.Name, groups))
+	p.queue(c, client.ChangePrincipal, groupsRequest(user.Name, groups))
 	c.access.account = &auth.Principal{Name: user.Name, Groups: groups, Disabled: user.Disabled}
 	c.stage = stageOf(len(left) > 0, len(joined) > 0)
 
@@ -128,7 +128,7 @@ func (p *planner) setGroups(c *Change, user client.Principal, groups []string) e
 	case mayBeCaller:
 		c.stage = stageCaller // Changing an account revokes its tokens.
 	case c.stage == stageSwitch:
-		queue(p, c.addInterim(), client.ChangePrincipal, groupsRequest(user.Name, intersection(user.Groups, groups)))
+		p.queue(c.addInterim(), client.ChangePrincipal, groupsRequest(user.Name, intersection(user.Groups, groups)))
 	}
 
 	return nil

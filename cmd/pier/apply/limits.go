@@ -52,12 +52,12 @@ func (p *planner) limits() []Change {
 	if change.stage == stageSwitch {
 		// The interim step is never optional, because the final request names only what the first one leaves to do.
 		change.stage = stageWiden
-		queue(p, change.addInterim(), client.SetOwnerLimits, limitsRequest(have, interim))
+		p.queue(change.addInterim(), client.SetOwnerLimits, limitsRequest(have, interim))
 		have = interim
 	}
 
 	change.access.limits = &want
-	queue(p, &change, client.SetOwnerLimits, limitsRequest(have, want))
+	p.queue(&change, client.SetOwnerLimits, limitsRequest(have, want))
 	return []Change{change}
 }
 

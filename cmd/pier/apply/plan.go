@@ -333,7 +333,7 @@ func (p *planner) reject(c Change, err error) {
 }
 
 // compare adds the differences between old and entry to the details of c. It does nothing if old is nil.
-func compare[T any](c *Change, old *T, entry T) {
+func (c *Change) compare[T any](old *T, entry T) {
 	if old != nil {
 		c.Details = append(c.Details, differences(*old, entry)...)
 	}
@@ -350,14 +350,14 @@ func (p *planner) needsSecrets(c *Change, file SecretFile) bool {
 }
 
 // queue adds an admin API call to a change. The request isn't sent until the change runs.
-func queue[In, Out any](p *planner, c *Change, call client.Call[In, Out], request In) {
+func (p *planner) queue[In, Out any](c *Change, call client.Call[In, Out], request In) {
 	c.calls = append(c.calls, func(ctx context.Context) error {
 		return call.Run(ctx, p.client, request)
 	})
 }
 
 // remaining returns the entries that a section will have once the file is applied, keyed by name.
-func remaining[T any](p *planner, want, have []T, name func(T) string) map[string]T {
+func (p *planner) remaining[T any](want, have []T, name func(T) string) map[string]T {
 	if p.Prune && want != nil {
 		have = nil
 	}

@@ -20,8 +20,8 @@ func (p *planner) policies(ctx context.Context) []Change {
 	signers := p.usableSigners()
 	transition := policyTransition{
 		namespace: p.Namespace,
-		before:    remaining(p, nil, p.current.Policies, policyPattern),
-		after:     remaining(p, p.file.Policies, p.current.Policies, policyPattern),
+		before:    p.remaining(nil, p.current.Policies, policyPattern),
+		after:     p.remaining(p.file.Policies, p.current.Policies, policyPattern),
 	}
 
 	planned := section[client.Policy]{
@@ -44,7 +44,7 @@ func (p *planner) policies(ctx context.Context) []Change {
 				return err
 			}
 
-			compare(c, old, policy)
+			c.compare(old, policy)
 			if old != nil && len(c.Details) == 0 {
 				return nil
 			}
@@ -128,17 +128,17 @@ func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransitio
 		c.stage = stageWiden
 		first := policyRequest(old, interim)
 		c.needsAccessControl = first.NeedsAccessControl()
-		queue(p, c.addInterim(), client.SetPolicy, first)
+		p.queue(c.addInterim(), client.SetPolicy, first)
 		request = policyRequest(interim, policy)
 	}
 
 	if c.Action == actionRemove {
-		queue(p, c, client.RemovePolicy, policy.Key())
+		p.queue(c, client.RemovePolicy, policy.Key())
 		return nil
 	}
 
 	c.needsAccessControl = c.needsAccessControl || request.NeedsAccessControl()
-	queue(p, c, client.SetPolicy, request)
+	p.queue(c, client.SetPolicy, request)
 	return nil
 }
 

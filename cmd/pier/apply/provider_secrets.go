@@ -21,7 +21,7 @@ func (p *planner) replaceKeepingSecret(ctx context.Context, c *Change, old, entr
 	}
 
 	if suspends {
-		queue(p, c.addInterim(), client.AddProvider, request(admittingNobody(old.Provider)))
+		p.queue(c.addInterim(), client.AddProvider, request(admittingNobody(old.Provider)))
 	}
 
 	// A bind DN is valid only together with a password.

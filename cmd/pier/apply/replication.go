@@ -60,6 +60,6 @@ func (p *planner) replication(ctx context.Context) []Change {
 		return nil
 	}
 
-	queue(p, &change, client.SetReplication, request)
+	p.queue(&change, client.SetReplication, request)
 	return []Change{change}
 }

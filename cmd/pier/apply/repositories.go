@@ -73,7 +73,7 @@ func (c *cluster) readRepositories(
 		}
 
 		if page.Next == "" {
-			described, _ = split(c, "descriptions", described, c.repositoryNamespace)
+			described, _ = c.split("descriptions", described, c.repositoryNamespace)
 			return exists, described, nil
 		}
 		request.After = page.Next
@@ -151,7 +151,7 @@ func (p *planner) repositories(ctx context.Context) []Change {
 			c.stage = stageCleanUp
 			c.Details = []string{"including its README; the images stay"}
 			removal := client.RepositoryChange{Repository: old.Name, Description: new(""), Readme: new("")}
-			queue(p, c, client.SetRepository, removal)
+			p.queue(c, client.SetRepository, removal)
 			return nil
 		},
 	}.plan(p)
@@ -187,7 +187,7 @@ func (p *planner) putRepository(ctx context.Context, c *Change, entry Repository
 
 	c.stage = stageCleanUp
 	request := client.RepositoryChange{Repository: entry.Name, Description: want.Description, Readme: want.Readme}
-	queue(p, c, client.SetRepository, request)
+	p.queue(c, client.SetRepository, request)
 	return nil
 }
 

@@ -20,17 +20,17 @@ func (c *cluster) narrow(scope pattern.Namespace) {
 	c.Namespace = string(scope)
 	c.leftOut = map[string][]string{}
 
-	c.Robots, c.others.Robots = split(c, "robots", c.Robots, func(r Robot) string { return c.robotNamespace(r.Name) })
-	c.Grants, c.others.Grants = split(c, "grants", c.Grants, c.grantNamespace)
-	c.Trust, c.others.Trust = split(c, "trust rules", c.Trust, func(r client.TrustRule) string { return r.Namespace })
-	c.Policies, c.others.Policies = split(c, "policies", c.Policies, func(p client.Policy) string { return p.Namespace })
-	c.Signers, c.others.Signers = split(c, "signers", c.Signers, func(s client.Signer) string { return s.Namespace })
-	c.Webhooks, c.others.Webhooks = split(c, "webhooks", c.Webhooks, func(h Webhook) string { return h.Namespace })
-	c.Allowlist, _ = split(c, "allowlist", c.Allowlist, func(e client.AllowlistEntry) string { return e.Namespace })
+	c.Robots, c.others.Robots = c.split("robots", c.Robots, func(r Robot) string { return c.robotNamespace(r.Name) })
+	c.Grants, c.others.Grants = c.split("grants", c.Grants, c.grantNamespace)
+	c.Trust, c.others.Trust = c.split("trust rules", c.Trust, func(r client.TrustRule) string { return r.Namespace })
+	c.Policies, c.others.Policies = c.split("policies", c.Policies, func(p client.Policy) string { return p.Namespace })
+	c.Signers, c.others.Signers = c.split("signers", c.Signers, func(s client.Signer) string { return s.Namespace })
+	c.Webhooks, c.others.Webhooks = c.split("webhooks", c.Webhooks, func(h Webhook) string { return h.Namespace })
+	c.Allowlist, _ = c.split("allowlist", c.Allowlist, func(e client.AllowlistEntry) string { return e.Namespace })
 }
 
 // split separates the entries in the cluster's scope from the others, and notes in leftOut who has those.
-func split[T any](c *cluster, what string, entries []T, namespaceOf func(T) string) (own, others []T) {
+func (c *cluster) split[T any](what string, entries []T, namespaceOf func(T) string) (own, others []T) {
 	own = []T{}
 	for _, entry := range entries {
 		namespace := namespaceOf(entry)

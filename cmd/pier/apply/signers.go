@@ -21,7 +21,7 @@ func (p *planner) signerName(s client.Signer) string {
 
 // signers plans the changes to signers. It refuses to prune a signer that a policy will still require.
 func (p *planner) signers(ctx context.Context) changes {
-	policies := remaining(p, p.file.Policies, p.current.Policies, policyPattern)
+	policies := p.remaining(p.file.Policies, p.current.Policies, policyPattern)
 
 	return section[client.Signer]{
 		kind:  "signer",
@@ -46,7 +46,7 @@ func (p *planner) signers(ctx context.Context) changes {
 				c.stage = stageCleanUp
 			}
 
-			queue(p, c, client.RemoveSigner, client.NameRequest{Name: s.Name})
+			p.queue(c, client.RemoveSigner, client.NameRequest{Name: s.Name})
 			return nil
 		},
 	}.plan(p)
@@ -55,8 +55,8 @@ func (p *planner) signers(ctx context.Context) changes {
 // resolveSigners replaces the short names of the namespace's signers in the file's policies with their full names, as
 // the cluster does. A policy that already requires an administrators' signer with the same short name keeps that one.
 func (p *planner) resolveSigners() {
-	known := remaining(p, nil, slices.Concat(p.current.Signers, p.file.Signers), p.signerName)
-	stored := remaining(p, nil, p.current.Policies, policyPattern)
+	known := p.remaining(nil, slices.Concat(p.current.Signers, p.file.Signers), p.signerName)
+	stored := p.remaining(nil, p.current.Policies, policyPattern)
 
 	p.file.Policies = slices.Clone(p.file.Policies)
 	for i := range p.file.Policies {
@@ -74,7 +74,7 @@ func (p *planner) resolveSigners() {
 
 // usableSigners returns the signers that the file's policies can require once it is applied, keyed by full name.
 func (p *planner) usableSigners() map[string]client.Signer {
-	usable := remaining(p, p.file.Signers, p.current.Signers, p.signerName)
+	usable := p.remaining(p.file.Signers, p.current.Signers, p.signerName)
 	for _, signer := range p.current.others.Signers {
 		if signer.Namespace == "" {
 			usable[signer.Name] = signer
@@ -109,12 +109,12 @@ func (p *planner) putSigner(ctx context.Context, c *Change, old *client.Signer, 
 
 	// A new signer allows nothing by itself.
 	if old == nil {
-		queue(p, c, client.AddSigner, s)
+		p.queue(c, client.AddSigner, s)
 		return nil
 	}
 
-	compare(c, old, s)
-	queue(p, c, client.SetSigner, s)
+	c.compare(old, s)
+	p.queue(c, client.SetSigner, s)
 
 	c.dropsKeys = len(missing(old.Keys, s.Keys)) > 0
 	c.stage = stageOf(c.dropsKeys, len(missing(s.Keys, old.Keys)) > 0)
@@ -131,7 +131,7 @@ func (p *planner) putSigner(ctx context.Context, c *Change, old *client.Signer, 
 		kept = []string{key}
 	}
 
-	queue(p, c.addInterim(), client.SetSigner, client.Signer{Name: s.Name, Namespace: s.Namespace, Keys: kept})
+	p.queue(c.addInterim(), client.SetSigner, client.Signer{Name: s.Name, Namespace: s.Namespace, Keys: kept})
 	return nil
 }
 

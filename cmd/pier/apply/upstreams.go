@@ -138,7 +138,7 @@ func (p upstreamPlanner) remove(c *Change, entry Upstream) error {
 	p.steps[c.Name] = client.UpstreamStep{Name: entry.Name, Remove: true}
 	c.access.upstream = new(p.steps[c.Name])
 
-	queue(p.planner, c, client.RemoveUpstream, client.UpstreamRemoval{Name: entry.Name})
+	p.planner.queue(c, client.RemoveUpstream, client.UpstreamRemoval{Name: entry.Name})
 	return nil
 }
 

@@ -138,7 +138,7 @@ func (s *Session) IsOwnHost(host string) (bool, error) {
 		return server == "" || isLoopback(server), nil
 	}
 
-	return Call(s, client.IsOwnHost, client.HostRequest{Host: host})
+	return s.Call(client.IsOwnHost, client.HostRequest{Host: host})
 }
 
 // LooksLikeHost tells a host from other names by the same rule as Docker.

@@ -21,7 +21,7 @@ type RunFunc = func(_ *cobra.Command, args []string) error
 const readTimeout = 30 * time.Second
 
 // Call makes an admin API call on the selected node, and returns the response without printing it.
-func Call[In, Out any](s *Session, call client.Call[In, Out], request In) (Out, error) {
+func (s *Session) Call[In, Out any](call client.Call[In, Out], request In) (Out, error) {
 	response, err := call.Do(s.Context(), s.Client(), request)
 	NameFlag(s.Cmd, err)
 	return response, err
@@ -44,10 +44,10 @@ func NameFlag(cmd *cobra.Command, err error) {
 
 // CallAndPrint makes an admin API call, prints the response, and returns it. The response is printed as JSON with -o
 // json, and by printText otherwise.
-func CallAndPrint[In, Out any](
-	s *Session, call client.Call[In, Out], request In, printText func(io.Writer, Out),
+func (s *Session) CallAndPrint[In, Out any](
+	call client.Call[In, Out], request In, printText func(io.Writer, Out),
 ) (Out, error) {
-	response, err := Call(s, call, request)
+	response, err := s.Call(call, request)
 	if err != nil {
 		return response, err
 	}
@@ -67,20 +67,20 @@ func (s *Session) Bind(run func(s *Session, args []string) error) RunFunc {
 
 // RunAction returns the RunE function of a command that makes a single change. prepare turns the command's arguments
 // into the request, and into the line to print on success.
-func RunAction[In any](
-	s *Session, call client.Call[In, client.None], prepare func(args []string) (request In, outcome string),
+func (s *Session) RunAction[In any](
+	call client.Call[In, client.None], prepare func(args []string) (request In, outcome string),
 ) RunFunc {
 	return func(_ *cobra.Command, args []string) error {
 		request, outcome := prepare(args)
-		_, err := CallAndPrint(s, call, request, PrintLine(outcome))
+		_, err := s.CallAndPrint(call, request, PrintLine(outcome))
 		return err
 	}
 }
 
 // RunQuery returns the RunE function of a command that makes a single call without parameters, and prints the response.
-func RunQuery[Out any](s *Session, call client.Call[client.None, Out], printText func(io.Writer, Out)) RunFunc {
+func (s *Session) RunQuery[Out any](call client.Call[client.None, Out], printText func(io.Writer, Out)) RunFunc {
 	return func(*cobra.Command, []string) error {
-		_, err := CallAndPrint(s, call, client.None{}, printText)
+		_, err := s.CallAndPrint(call, client.None{}, printText)
 		return err
 	}
 }

@@ -120,7 +120,7 @@ func (s *Session) RepositoryNames(typed, suffix string) (names []string) {
 // AccountNames returns the names of accounts or groups. kind is "user", "robot", "ACCOUNT" for both of these, "GROUP",
 // or "SUBJECT" for everything that can receive a grant.
 func (s *Session) AccountNames(kind string) (names []string) {
-	access, _ := Call(s, client.ListAccess, client.None{})
+	access, _ := s.Call(client.ListAccess, client.None{})
 
 	for _, p := range access.Principals {
 		if kind == p.Kind || kind == "ACCOUNT" || kind == "SUBJECT" {

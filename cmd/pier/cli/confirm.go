@@ -89,13 +89,13 @@ func (s *Session) LookUpAndConfirm(lookUp func() (Effect, error)) (proceed bool,
 }
 
 // FindListed returns the named entry of a list in the admin API. noun says what the list contains.
-func FindListed[In, T any](
-	s *Session, list client.Call[In, []T], noun, name string, nameOf func(T) string,
+func (s *Session) FindListed[In, T any](
+	list client.Call[In, []T], noun, name string, nameOf func(T) string,
 ) (T, error) {
 	var everything In
 	var none T
 
-	entries, err := Call(s, list, everything)
+	entries, err := s.Call(list, everything)
 	if err != nil {
 		return none, err
 	}

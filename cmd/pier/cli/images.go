@@ -103,7 +103,7 @@ func (s *Session) Repositories(text string, reclaimable bool) ([]client.Reposito
 	var all []client.Repository
 	request := client.RepositoriesRequest{Pattern: text, Reclaimable: reclaimable}
 
-	for page, err := range Pages(s, client.ListRepositories, request, nextRepositories) {
+	for page, err := range s.Pages(client.ListRepositories, request, nextRepositories) {
 		if err != nil {
 			return nil, err
 		}
@@ -117,7 +117,7 @@ func (s *Session) Repositories(text string, reclaimable bool) ([]client.Reposito
 func (s *Session) Tags(
 	request client.TagsRequest, limit int,
 ) (tags []client.Tag, more bool, err error) {
-	for page, err := range Pages(s, client.ListTags, request, NextTags) {
+	for page, err := range s.Pages(client.ListTags, request, NextTags) {
 		if err != nil {
 			return nil, false, err
 		}
@@ -138,7 +138,7 @@ func (s *Session) UndoPeriod(repos ...string) (string, error) {
 	var shortestText string
 
 	for _, repo := range slices.Compact(repos) {
-		policies, err := Call(s, client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
+		policies, err := s.Call(client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
 		if err != nil {
 			return "", err
 		}

@@ -32,7 +32,7 @@ func (s sample) String() string {
 
 // Add fetches the preview for a selection. It warns about the images in use, and notes the immutable tags for Summary.
 func (m *Impact) Add(selected client.PreviewRequest) (client.Preview, error) {
-	preview, err := Call(m.Session, client.PreviewChange, selected)
+	preview, err := m.Session.Call(client.PreviewChange, selected)
 	if err != nil {
 		return preview, fmt.Errorf("%s: %w", selected.Repository, err)
 	}

@@ -11,15 +11,15 @@ import (
 // request fails, the iterator yields the error and stops.
 //
 // advance updates the request so that it asks for the page after the given one, and reports whether that page exists.
-func Pages[Request, Page any](
-	s *Session, list client.Call[Request, Page], first Request,
+func (s *Session) Pages[Request, Page any](
+	list client.Call[Request, Page], first Request,
 	advance func(*Request, Page) bool,
 ) iter.Seq2[Page, error] {
 	return func(yield func(Page, error) bool) {
 		request := first
 
 		for {
-			page, err := Call(s, list, request)
+			page, err := s.Call(list, request)
 			if err != nil {
 				yield(page, err)
 				return
@@ -43,9 +43,9 @@ func TrashPages(s *Session, request client.TrashRequest) iter.Seq2[client.Trash,
 	whole.Digest = ""
 
 	return func(yield func(client.Trash, error) bool) {
-		for page, err := range Pages(s, client.ListTrash, request, NextTrash) {
+		for page, err := range s.Pages(client.ListTrash, request, NextTrash) {
 			if isInvalidDigest(err) {
-				Pages(s, client.ListTrash, whole, NextTrash)(yield)
+				s.Pages(client.ListTrash, whole, NextTrash)(yield)
 				return
 			}
 			if !yield(page, err) {

@@ -15,7 +15,7 @@ const AskToPublish = "Make these images public?"
 // PreviewReaders asks who would gain access to images that enter a repository. If the caller may not put them there,
 // the result is empty, because the change itself says best what is wrong. Other errors of the call are returned.
 func (s *Session) PreviewReaders(names client.ReadersRequest) (client.NewReaders, error) {
-	readers, err := Call(s, client.PreviewReaders, names)
+	readers, err := s.Call(client.PreviewReaders, names)
 	if err == nil {
 		return readers, nil
 	}

@@ -31,7 +31,7 @@ func PrintRenamed(w io.Writer, line string, change client.RuleChange) {
 
 // ExplainUntagged calls client.ExplainUntagged. A node of version 0.6.0 has neither the call nor the rule.
 func (s *Session) ExplainUntagged(request client.AppliedPoliciesRequest) (client.UntaggedRule, error) {
-	rule, err := Call(s, client.ExplainUntagged, request)
+	rule, err := s.Call(client.ExplainUntagged, request)
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
 		return client.UntaggedRule{}, nil
 	}

@@ -14,7 +14,7 @@ func newDisable(s *cli.Session) *cobra.Command {
 		Example: "  pier access disable --yes",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			_, err := cli.CallAndPrint(s, client.DisableAccess, client.None{}, cli.PrintLine("access control is off"))
+			_, err := s.CallAndPrint(client.DisableAccess, client.None{}, cli.PrintLine("access control is off"))
 			return err
 		},
 	}

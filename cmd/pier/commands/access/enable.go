@@ -13,6 +13,6 @@ func newEnable(s *cli.Session) *cobra.Command {
 		Short:   "Turn access control on again, with the existing users and grants",
 		Example: "  pier access enable",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.EnableAccess, cli.PrintLine("access control is on")),
+		RunE:    s.RunQuery(client.EnableAccess, cli.PrintLine("access control is on")),
 	}
 }

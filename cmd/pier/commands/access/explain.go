@@ -21,7 +21,7 @@ func newExplain(s *cli.Session) *cobra.Command {
 		Args:    cobra.ExactArgs(3),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request := client.ExplainRequest{Subject: args[0], Right: args[1], Repository: args[2]}
-			explanation, err := cli.CallAndPrint(s, client.ExplainAccess, request, printExplanation)
+			explanation, err := s.CallAndPrint(client.ExplainAccess, request, printExplanation)
 			return cli.ExitUnless(explanation.Allowed, cli.ExitNo, err)
 		},
 	}

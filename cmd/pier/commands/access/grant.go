@@ -31,7 +31,7 @@ func newGrant(s *cli.Session) *cobra.Command {
 		Example: "  pier access grant alice push 'team/**'\n  pier access grant anonymous pull 'public/**'\n" +
 			"  pier access grant authenticated pull '**'\n  pier access grant prometheus monitor '**'",
 		Args: cobra.ExactArgs(3),
-		RunE: cli.RunAction(s, client.AddGrant, func(args []string) (client.Grant, string) {
+		RunE: s.RunAction(client.AddGrant, func(args []string) (client.Grant, string) {
 			grant := toGrant(args)
 			return grant, fmt.Sprintf("granted %s on %s to %s", grant.Right, grant.Pattern, grant.Subject)
 		}),

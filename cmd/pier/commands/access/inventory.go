@@ -26,7 +26,7 @@ func newInventory(s *cli.Session) *cobra.Command {
 		Example: "  pier access inventory\n  pier access inventory -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			inventory, err := cli.CallAndPrint(s, client.GetInventory, client.None{}, printInventory)
+			inventory, err := s.CallAndPrint(client.GetInventory, client.None{}, printInventory)
 			if err == nil && s.LacksQuorum() {
 				return &cli.ExitError{Code: cli.ExitNoQuorum}
 			}

@@ -35,11 +35,11 @@ func newLimits(s *cli.Session) *cobra.Command {
 			changesHosts := len(change.AllowHosts)+len(change.RemoveHosts) > 0
 			onlyShows := change.Public == nil && change.RobotLifetime == "" && !changesHosts
 			if onlyShows {
-				_, err := cli.CallAndPrint(s, client.GetOwnerLimits, client.None{}, printOwnerLimits)
+				_, err := s.CallAndPrint(client.GetOwnerLimits, client.None{}, printOwnerLimits)
 				return err
 			}
 
-			_, err := cli.CallAndPrint(s, client.SetOwnerLimits, change, printOwnerLimits)
+			_, err := s.CallAndPrint(client.SetOwnerLimits, change, printOwnerLimits)
 			return err
 		},
 	}

@@ -16,7 +16,7 @@ func newList(s *cli.Session) *cobra.Command {
 		Short:   "List the permissions that have been granted",
 		Example: "  pier access ls",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.ListAccess, printGrants),
+		RunE:    s.RunQuery(client.ListAccess, printGrants),
 	}
 }
 

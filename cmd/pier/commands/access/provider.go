@@ -38,7 +38,7 @@ func newListProviders(s *cli.Session) *cobra.Command {
 		Short:   "List the identity providers",
 		Example: "  pier access provider ls -o json",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.ListProviders, printProviders),
+		RunE:    s.RunQuery(client.ListProviders, printProviders),
 	}
 }
 
@@ -64,7 +64,7 @@ func newRemoveProvider(s *cli.Session) *cobra.Command {
 		Short:   "Remove an identity provider and log out its users",
 		Example: "  pier access provider rm corp",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.RemoveProvider, func(args []string) (client.NameRequest, string) {
+		RunE: s.RunAction(client.RemoveProvider, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the provider " + args[0]
 		}),
 	})
@@ -83,7 +83,7 @@ func addsProvider(s *cli.Session, cmd *cobra.Command, kind client.Provider, hint
 			return err
 		}
 
-		if _, err := cli.Call(s, client.AddProvider, request); err != nil {
+		if _, err := s.Call(client.AddProvider, request); err != nil {
 			return err
 		}
 
@@ -96,7 +96,7 @@ func addsProvider(s *cli.Session, cmd *cobra.Command, kind client.Provider, hint
 // confirmProvider asks before a provider's new settings shut out its users or revoke their logins. A script needs no
 // --yes to end sessions, because a new login brings those back.
 func confirmProvider(s *cli.Session, request client.ProviderRequest) (proceed bool, err error) {
-	revoked, err := cli.Call(s, client.PlanProvider, request.Provider.Shown())
+	revoked, err := s.Call(client.PlanProvider, request.Provider.Shown())
 	if err != nil {
 		return false, err
 	}
@@ -241,7 +241,7 @@ func testProvider(s *cli.Session, request client.ProviderTest, password cli.Pass
 		request.Password = typed
 	}
 
-	report, err := cli.CallAndPrint(s, client.TestProvider, request, printProviderReport)
+	report, err := s.CallAndPrint(client.TestProvider, request, printProviderReport)
 	return cli.ExitUnless(report.OK, cli.ExitNo, err)
 }
 
@@ -256,13 +256,13 @@ func printProviderReport(w io.Writer, report client.ProviderReport) {
 }
 
 func providerRemoval(s *cli.Session, args []string) (cli.Effect, error) {
-	provider, err := cli.FindListed(s, client.ListProviders, "provider", args[0],
+	provider, err := s.FindListed(client.ListProviders, "provider", args[0],
 		func(p client.Provider) string { return p.Name })
 	if err != nil {
 		return cli.Effect{}, err
 	}
 
-	access, err := cli.Call(s, client.ListAccess, client.None{})
+	access, err := s.Call(client.ListAccess, client.None{})
 	if err != nil {
 		return cli.Effect{}, err
 	}

@@ -17,7 +17,7 @@ func newRevoke(s *cli.Session) *cobra.Command {
 cut off, lags behind or can't write to its disk.`,
 		Example: "  pier access revoke alice push 'team/**'",
 		Args:    cobra.ExactArgs(3),
-		RunE: cli.RunAction(s, client.RevokeGrant, func(args []string) (client.Grant, string) {
+		RunE: s.RunAction(client.RevokeGrant, func(args []string) (client.Grant, string) {
 			grant := toGrant(args)
 			return grant, fmt.Sprintf("revoked %s on %s from %s", grant.Right, grant.Pattern, grant.Subject)
 		}),

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"pier/api/client"
-	"pier/cmd/pier/cli"
 )
 
 // postponeLostOwners holds back the node's warnings that a namespace has lost its last owner, because a file that
@@ -32,7 +31,7 @@ func (o *applyOptions) postponeLostOwners() (warnOfLostOwners func()) {
 			return
 		}
 
-		current, _ := cli.Call(&o.Session, client.ListNamespaces, client.None{}) // Without the list, all warnings stand.
+		current, _ := o.Call(client.ListNamespaces, client.None{}) // Without the list, all warnings stand.
 		for _, name := range postponed {
 			isOwned := func(n client.Namespace) bool { return n.Name == name && len(n.ActiveOwners) > 0 }
 			if !slices.ContainsFunc(current, isOwned) {

@@ -137,7 +137,7 @@ func (o *eventsOptions) handleAll() error {
 		return err
 	}
 
-	for page, err := range cli.Pages(&o.Session, client.ListEvents, o.request, cli.NextEvents) {
+	for page, err := range o.Pages(client.ListEvents, o.request, cli.NextEvents) {
 		if err != nil {
 			return err
 		}

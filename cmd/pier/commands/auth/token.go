@@ -82,7 +82,7 @@ func newAddToken(s *cli.Session) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request.Name = args[0]
-			_, err := cli.CallAndPrint(s, client.AddToken, request, func(w io.Writer, token client.PersonalToken) {
+			_, err := s.CallAndPrint(client.AddToken, request, func(w io.Writer, token client.PersonalToken) {
 				fmt.Fprintln(w, token.Secret)
 			})
 			return err
@@ -139,11 +139,11 @@ func printTokens(w io.Writer, tokens []client.PersonalToken, all bool) {
 // socket has no account, and therefore always gets the tokens of all users.
 func fetchTokens(s *cli.Session, all bool) ([]client.PersonalToken, error) {
 	if !all && s.Server != "" {
-		account, err := cli.Call(s, client.GetAccount, client.None{})
+		account, err := s.Call(client.GetAccount, client.None{})
 		return account.Tokens, err
 	}
 
-	access, err := cli.Call(s, client.ListAccess, client.None{})
+	access, err := s.Call(client.ListAccess, client.None{})
 	if err != nil {
 		return nil, err
 	}
@@ -179,11 +179,11 @@ func revokeToken(s *cli.Session, args []string) error {
 
 	if user, name, ok := strings.Cut(args[0], "/"); ok {
 		request := client.UserTokenRequest{User: user, Name: name}
-		_, err := cli.CallAndPrint(s, client.RevokeUserToken, request, printOutcome)
+		_, err := s.CallAndPrint(client.RevokeUserToken, request, printOutcome)
 		return err
 	}
 
-	_, err := cli.CallAndPrint(s, client.RevokeToken, client.NameRequest{Name: args[0]}, printOutcome)
+	_, err := s.CallAndPrint(client.RevokeToken, client.NameRequest{Name: args[0]}, printOutcome)
 	return err
 }
 
@@ -211,7 +211,7 @@ func tokenRevocation(s *cli.Session, args []string) (cli.Effect, error) {
 // tokensOf returns the personal tokens of a user, or those of the caller if userName is empty.
 func tokensOf(s *cli.Session, userName string) ([]client.PersonalToken, error) {
 	if userName == "" {
-		own, err := cli.Call(s, client.GetAccount, client.None{})
+		own, err := s.Call(client.GetAccount, client.None{})
 		return own.Tokens, err
 	}
 

@@ -18,7 +18,7 @@ func newWhoAmI() *cobra.Command {
 		Long:    "The command describes the credentials in use: those of `pier auth login`, or the secret in PIER_TOKEN.",
 		Example: "  pier auth whoami",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.WhoAmI, user.PrintIdentity),
+		RunE:    s.RunQuery(client.WhoAmI, user.PrintIdentity),
 	}
 	s.AddFlags(cmd)
 

@@ -141,7 +141,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 
 	isComplete := len(point.Missing) == 0
 	if isComplete {
-		if _, err := cli.Call(&o.Session, client.FinishBackup, client.None{}); err != nil {
+		if _, err := o.Call(client.FinishBackup, client.None{}); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(),
 				"warning: the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
 		}
@@ -156,7 +156,7 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 
 // previewBackup lists the backups that a run would delete.
 func (o *backupOptions) previewBackup(target *backup.Target, name string, keep backup.Keep) error {
-	status, err := cli.Call(&o.Session, client.GetStatus, client.None{})
+	status, err := o.Call(client.GetStatus, client.None{})
 	if err != nil {
 		return err
 	}

@@ -33,7 +33,7 @@ func newACMERenew(s *cli.Session) *cobra.Command {
 		Example: "  pier cluster acme renew\n  pier cluster acme renew registry.example.org",
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(_ *cobra.Command, names []string) error {
-			_, err := cli.CallAndPrint(s, client.RenewCertificates, client.RenewRequest{Names: names}, printRenewed)
+			_, err := s.CallAndPrint(client.RenewCertificates, client.RenewRequest{Names: names}, printRenewed)
 			return err
 		},
 	}

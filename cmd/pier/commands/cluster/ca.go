@@ -20,7 +20,7 @@ func newCA() *cobra.Command {
 		Short:   "Print the registry's CA certificate (--tls auto)",
 		Example: "  pier cluster ca > registry-ca.crt",
 		Args:    cobra.NoArgs,
-		RunE: cli.RunQuery(s, client.GetCA, func(w io.Writer, ca client.CA) {
+		RunE: s.RunQuery(client.GetCA, func(w io.Writer, ca client.CA) {
 			fmt.Fprintln(w, strings.TrimRight(ca.PEM, "\n"))
 		}),
 	}

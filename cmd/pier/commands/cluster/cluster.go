@@ -21,7 +21,7 @@ func New() *cobra.Command {
 
 // nodeNames returns the names of the cluster's nodes as shell completions.
 func nodeNames(s *cli.Session, _ string) (names []string) {
-	status, _ := cli.Call(s, client.GetStatus, client.None{})
+	status, _ := s.Call(client.GetStatus, client.None{})
 	for _, n := range status.Nodes {
 		names = append(names, n.Name)
 	}

@@ -33,7 +33,7 @@ func runCompact(s *cli.Session) error {
 	var watching sync.WaitGroup
 	watching.Go(func() { watchCompaction(ctx, node, cli.NewProgress(s.Cmd)) })
 
-	result, err := cli.Call(s, client.CompactState, client.None{})
+	result, err := s.Call(client.CompactState, client.None{})
 	stopWatching()
 	watching.Wait()
 	if err != nil {

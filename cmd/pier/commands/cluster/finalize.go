@@ -15,7 +15,7 @@ func newFinalize(s *cli.Session) *cobra.Command {
 			"finalizes an upgrade by itself after all nodes have run the new version for seven days.",
 		Example: "  pier cluster finalize",
 		Args:    cobra.NoArgs,
-		RunE: cli.RunAction(s, client.FinalizeUpgrade, func([]string) (client.None, string) {
+		RunE: s.RunAction(client.FinalizeUpgrade, func([]string) (client.None, string) {
 			return client.None{}, "the upgrade is finalized"
 		}),
 	})
@@ -24,7 +24,7 @@ func newFinalize(s *cli.Session) *cobra.Command {
 // finalization describes `pier cluster finalize`. Scripts need no --yes, because the command only brings forward a step
 // that the cluster would take by itself.
 func finalization(s *cli.Session, _ []string) (cli.Effect, error) {
-	status, err := cli.Call(s, client.GetStatus, client.None{})
+	status, err := s.Call(client.GetStatus, client.None{})
 	if err != nil || status.Upgrade == nil {
 		return cli.Effect{Summary: "no upgrade is waiting to be finalized"}, err
 	}

@@ -33,7 +33,7 @@ func newCreateInvite(s *cli.Session, name string) *cobra.Command {
 		Example: "  pier cluster invite --ttl 10m\n  pier cluster invite ls",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			_, err := cli.CallAndPrint(s, client.CreateInvite, request, func(w io.Writer, invite client.Invite) {
+			_, err := s.CallAndPrint(client.CreateInvite, request, func(w io.Writer, invite client.Invite) {
 				fmt.Fprintln(w, invite.Token)
 			})
 			return err
@@ -50,7 +50,7 @@ func newListInvites(s *cli.Session) *cobra.Command {
 		Short:   "List the invites that can still be used",
 		Example: "  pier cluster invite ls",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.ListInvites, printInvites),
+		RunE:    s.RunQuery(client.ListInvites, printInvites),
 	}
 }
 
@@ -69,7 +69,7 @@ func newRevokeInvite(s *cli.Session) *cobra.Command {
 		Short:   "Revoke an invite",
 		Example: "  pier cluster invite rm 3f227cd1404b",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.RevokeInvite, func(args []string) (client.NameRequest, string) {
+		RunE: s.RunAction(client.RevokeInvite, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "revoked the invite " + args[0]
 		}),
 	}

@@ -40,7 +40,7 @@ func joinCluster(s *cli.Session, arg string, discard bool) error {
 		return err
 	}
 
-	joined, err := cli.Call(s, client.JoinCluster, client.JoinRequest{Token: token, Discard: discard})
+	joined, err := s.Call(client.JoinCluster, client.JoinRequest{Token: token, Discard: discard})
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func newSecretStatus(s *cli.Session) *cobra.Command {
 		Example: "  pier cluster secret status\n  pier cluster secret status -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			status, err := cli.CallAndPrint(s, client.GetSecretStatus, client.None{}, printSecretStatus)
+			status, err := s.CallAndPrint(client.GetSecretStatus, client.None{}, printSecretStatus)
 			return cli.ExitUnless(len(status.Waiting) == 0, cli.ExitNo, err)
 		},
 	}
@@ -52,7 +52,7 @@ func newDropSecret(s *cli.Session) *cobra.Command {
 			"clients that trust only the old CA can no longer connect.",
 		Example: "  pier cluster secret drop",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.DropSecret, printSecretDropped),
+		RunE:    s.RunQuery(client.DropSecret, printSecretDropped),
 	})
 }
 
@@ -97,7 +97,7 @@ func rotateSecret(s *cli.Session, request client.RotateSecretRequest) error {
 		return cli.UsageError("%w", err)
 	}
 
-	status, err := cli.Call(s, client.RotateSecret, request)
+	status, err := s.Call(client.RotateSecret, request)
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func watchRotation(s *cli.Session, status client.SecretStatus) (client.SecretSta
 		}
 
 		var err error
-		status, err = cli.Call(s, client.GetSecretStatus, client.None{})
+		status, err = s.Call(client.GetSecretStatus, client.None{})
 		if err != nil {
 			return status, err
 		}

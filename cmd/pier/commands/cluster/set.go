@@ -51,7 +51,7 @@ func setReplication(s *cli.Session, request client.ReplicationRequest, noWait bo
 		return cli.UsageError("add --replicas, --write-quorum, or both; `pier cluster status` shows the current values")
 	}
 
-	settings, err := cli.CallAndPrint(s, client.SetReplication, request, printReplication)
+	settings, err := s.CallAndPrint(client.SetReplication, request, printReplication)
 	if err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func followCopying(s *cli.Session) error {
 			return err
 		}
 
-		status, err := cli.Call(s, client.GetStatus, client.None{})
+		status, err := s.Call(client.GetStatus, client.None{})
 		if err != nil {
 			return fmt.Errorf("the settings were changed, but the progress is unknown: %w", err)
 		}

@@ -31,7 +31,7 @@ func NewStatus(s *cli.Session) *cobra.Command {
 }
 
 func showStatus(s *cli.Session, _ []string) error {
-	status, err := cli.Call(s, client.GetStatus, client.None{})
+	status, err := s.Call(client.GetStatus, client.None{})
 	if err != nil {
 		return err
 	}

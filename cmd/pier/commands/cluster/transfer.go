@@ -14,7 +14,7 @@ func newTransfer(s *cli.Session) *cobra.Command {
 		Long:    "Without NODE, the cluster chooses the new leader.",
 		Example: "  pier cluster transfer\n  pier cluster transfer node2",
 		Args:    cobra.MaximumNArgs(1),
-		RunE: cli.RunAction(s, client.TransferLeadership, func(args []string) (client.TransferRequest, string) {
+		RunE: s.RunAction(client.TransferLeadership, func(args []string) (client.TransferRequest, string) {
 			return client.TransferRequest{Node: cli.OptionalArg(args)}, "transferred the leadership"
 		}),
 	}

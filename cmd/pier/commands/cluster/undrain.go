@@ -13,7 +13,7 @@ func newUndrain(s *cli.Session) *cobra.Command {
 		Short:   "Let a drained node store new layers again",
 		Example: "  pier cluster undrain node3",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.DrainNode, func(args []string) (client.DrainRequest, string) {
+		RunE: s.RunAction(client.DrainNode, func(args []string) (client.DrainRequest, string) {
 			return client.DrainRequest{Node: args[0], End: true}, args[0] + " gets layers again"
 		}),
 	}

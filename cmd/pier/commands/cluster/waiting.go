@@ -55,7 +55,7 @@ func depart[In any](
 		})
 	})
 
-	result, err := cli.Call(s, c, request)
+	result, err := s.Call(c, request)
 	stopWatching()
 	watching.Wait()
 	if err != nil {

@@ -66,7 +66,7 @@ func diagnose(s *cli.Session, all bool) error {
 		return &cli.ExitError{Code: cli.ExitNo}
 	}
 
-	findings, err := cli.CallAndPrint(s, client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
+	findings, err := s.CallAndPrint(client.Diagnose, client.None{}, func(w io.Writer, findings []client.Finding) {
 		cli.PrintFindings(w, findings, all)
 	})
 	return cli.ExitUnless(!cli.HasProblem(findings), cli.ExitNo, err)

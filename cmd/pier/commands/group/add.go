@@ -17,7 +17,7 @@ func newAdd(s *cli.Session) *cobra.Command {
 			"logged out of the web UI and the command line.",
 		Example: "  pier group add dev alice bob",
 		Args:    cobra.MinimumNArgs(2),
-		RunE: cli.RunAction(s, client.AddMembers, func(args []string) (client.MembersRequest, string) {
+		RunE: s.RunAction(client.AddMembers, func(args []string) (client.MembersRequest, string) {
 			request := client.MembersRequest{Group: groupName(args[0]), Members: args[1:]}
 			return request, fmt.Sprintf("added %s to %s", cli.NamesOrNone(request.Members), request.Group)
 		}),

@@ -17,7 +17,7 @@ func newList(s *cli.Session) *cobra.Command {
 			"in. Pier can't list those users.",
 		Example: "  pier group ls",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.ListGroups, printGroups),
+		RunE:    s.RunQuery(client.ListGroups, printGroups),
 	}
 }
 

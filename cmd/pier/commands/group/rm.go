@@ -17,7 +17,7 @@ func newRemove(s *cli.Session) *cobra.Command {
 			"account can't be removed, none is. A group disappears with its last member and its last grant.",
 		Example: "  pier group rm dev bob",
 		Args:    cobra.MinimumNArgs(2),
-		RunE: cli.RunAction(s, client.RemoveMembers, func(args []string) (client.MembersRequest, string) {
+		RunE: s.RunAction(client.RemoveMembers, func(args []string) (client.MembersRequest, string) {
 			request := client.MembersRequest{Group: groupName(args[0]), Members: args[1:]}
 			return request, fmt.Sprintf("removed %s from %s", cli.NamesOrNone(request.Members), request.Group)
 		}),

@@ -23,7 +23,7 @@ func newShow(s *cli.Session) *cobra.Command {
 }
 
 func showGroup(s *cli.Session, args []string) error {
-	groups, err := cli.Call(s, client.ListGroups, client.None{})
+	groups, err := s.Call(client.ListGroups, client.None{})
 	if err != nil {
 		return err
 	}

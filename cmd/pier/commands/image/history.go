@@ -29,7 +29,7 @@ func showHistory(s *cli.Session, args []string) error {
 
 	var moves []client.Move
 	request := client.TagRequest{Repository: img.Repo, Tag: img.Tag}
-	for page, err := range cli.Pages(s, client.TagHistory, request, cli.NextMoves) {
+	for page, err := range s.Pages(client.TagHistory, request, cli.NextMoves) {
 		if err != nil {
 			return err
 		}

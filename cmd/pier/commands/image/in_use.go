@@ -35,7 +35,7 @@ func newInUseRemove(s *cli.Session) *cobra.Command {
 		Short:   "Remove an in-use list, so that retention policies can delete its images",
 		Example: "  pier image in-use rm staging",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.RemoveInUse, func(args []string) (client.NameRequest, string) {
+		RunE: s.RunAction(client.RemoveInUse, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the list " + args[0]
 		}),
 	})
@@ -93,12 +93,12 @@ func setInUse(s *cli.Session, name string, hosts []string, inCluster bool) error
 		call = client.TestInUse
 	}
 
-	list, err := cli.Call(s, call, request)
+	list, err := s.Call(call, request)
 	if len(request.Images) > 0 && len(request.External) > 0 && isTooLarge(err) {
 		// A mirrored image can be fetched again, so it must not cost the registry's own images their protection.
 		s.Warn("images that are named by an upstream's host are left out, because the list is too large")
 		request.External = nil
-		list, err = cli.Call(s, call, request)
+		list, err = s.Call(call, request)
 	}
 	if err != nil {
 		return err
@@ -229,7 +229,7 @@ func newInUseList(s *cli.Session) *cobra.Command {
 }
 
 func listInUse(s *cli.Session, args []string) error {
-	all, err := cli.Call(s, client.ListInUse, client.None{})
+	all, err := s.Call(client.ListInUse, client.None{})
 	if err != nil {
 		return err
 	}
@@ -264,7 +264,7 @@ func printInUseLists(w io.Writer, lists []client.InUseList) {
 // inUseRemoval describes `pier image in-use rm`, after which retention can delete the images that the list has
 // protected.
 func inUseRemoval(s *cli.Session, args []string) (cli.Effect, error) {
-	list, err := cli.FindListed(s, client.ListInUse, "list", args[0], func(l client.InUseList) string { return l.Name })
+	list, err := s.FindListed(client.ListInUse, "list", args[0], func(l client.InUseList) string { return l.Name })
 	if err != nil {
 		return cli.Effect{}, err
 	}

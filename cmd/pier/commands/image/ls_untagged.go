@@ -53,7 +53,7 @@ func printWithUntagged(s *cli.Session, repo string, tags []client.Tag, limit int
 
 // fetchUntagged returns up to limit untagged images, and reports whether there are more.
 func fetchUntagged(s *cli.Session, repo string, limit int) (images []client.UntaggedImage, more bool, err error) {
-	for page, err := range cli.Pages(s, client.ListUntagged, client.UntaggedRequest{Repository: repo}, nextUntagged) {
+	for page, err := range s.Pages(client.ListUntagged, client.UntaggedRequest{Repository: repo}, nextUntagged) {
 		switch {
 		case err != nil:
 			return nil, false, err

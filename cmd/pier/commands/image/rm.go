@@ -198,7 +198,7 @@ func selectImages(s *cli.Session, img cli.Image) ([]client.DeleteRequest, error)
 		return nil, cli.UsageError("%s: name a tag or a digest, such as %[1]s:1.2; `pier repo rm` deletes a repository", img)
 	}
 
-	digest, err := cli.Call(s, client.CompleteDigest, client.DigestRequest{Repository: img.Repo, Digest: img.Digest})
+	digest, err := s.Call(client.CompleteDigest, client.DigestRequest{Repository: img.Repo, Digest: img.Digest})
 	if err != nil {
 		return nil, fmt.Errorf("%s@%s: %w", img.Repo, img.Digest, err)
 	}
@@ -253,7 +253,7 @@ func matchingTags(s *cli.Session, repo string, img cli.Image, report func(found 
 	var tags []client.Tag
 
 	request := client.TagsRequest{Repository: repo, Tag: img.Tag}
-	for page, err := range cli.Pages(s, client.ListTags, request, cli.NextTags) {
+	for page, err := range s.Pages(client.ListTags, request, cli.NextTags) {
 		if err != nil {
 			return nil, err
 		}

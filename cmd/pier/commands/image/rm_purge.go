@@ -169,7 +169,7 @@ func purgeAll(s *cli.Session, requests []client.PurgeRequest) (client.Collected,
 	var earlier []client.EarlierImages
 
 	for _, request := range requests {
-		result, err := cli.Call(s, client.Purge, request)
+		result, err := s.Call(client.Purge, request)
 		if err != nil {
 			return client.Collected{}, fmt.Errorf("%s: %w", cli.Image{Repo: request.Repository, Digest: request.Digest}, err)
 		}
@@ -193,7 +193,7 @@ func purgeAll(s *cli.Session, requests []client.PurgeRequest) (client.Collected,
 	// A layer that was still shared when one image was purged may have been removed along with a later image.
 	if len(requests) > 1 {
 		total.Shared = slices.DeleteFunc(total.Shared, func(layer string) bool {
-			reasons, err := cli.Call(s, client.Why, client.WhyRequest{Digest: layer})
+			reasons, err := s.Call(client.Why, client.WhyRequest{Digest: layer})
 			return err == nil && len(reasons) == 0
 		})
 	}

@@ -67,7 +67,7 @@ func rollBack(s *cli.Session, arg, to string, waiting scanWait) error {
 // rollbackTarget returns the entry of the tag's history to roll back to. If --to names an image that isn't in the
 // history, only the Digest of the result is set.
 func rollbackTarget(s *cli.Session, img cli.Image, to string) (client.Move, error) {
-	history, err := cli.Call(s, client.TagHistory, client.TagRequest{Repository: img.Repo, Tag: img.Tag})
+	history, err := s.Call(client.TagHistory, client.TagRequest{Repository: img.Repo, Tag: img.Tag})
 	if err != nil {
 		return client.Move{}, err
 	}
@@ -78,7 +78,7 @@ func rollbackTarget(s *cli.Session, img cli.Image, to string) (client.Move, erro
 	}
 
 	// The repository may still have an image with that digest, although the tag's history doesn't mention it.
-	digest, err := cli.Call(s, client.CompleteDigest, client.DigestRequest{Repository: img.Repo, Digest: to})
+	digest, err := s.Call(client.CompleteDigest, client.DigestRequest{Repository: img.Repo, Digest: to})
 	if err != nil {
 		return client.Move{}, historyErr
 	}

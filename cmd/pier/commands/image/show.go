@@ -50,7 +50,7 @@ func describeImage(s *cli.Session, img cli.Image, platform string) (client.Image
 	}
 
 	request := client.InspectRequest{Repository: img.Repo, Tag: img.Tag, Digest: img.Digest, Platform: platform}
-	return cli.Call(s, client.InspectImage, request)
+	return s.Call(client.InspectImage, request)
 }
 
 func printImage(w io.Writer, img client.Image) {

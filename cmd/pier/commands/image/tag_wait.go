@@ -37,7 +37,7 @@ func (w *scanWait) setTags(s *cli.Session, request client.SetTagsRequest, outcom
 	}
 
 	set := func() error {
-		_, err := cli.CallAndPrint(s, client.SetTags, request, cli.PrintLine(outcome))
+		_, err := s.CallAndPrint(client.SetTags, request, cli.PrintLine(outcome))
 		return err
 	}
 	if !w.enabled {
@@ -86,7 +86,7 @@ func mayPassLater(err error) bool {
 func currentImages(s *cli.Session, request client.SetTagsRequest) ([]string, error) {
 	var digests []string
 	for _, name := range request.Tags {
-		page, err := cli.Call(s, client.ListTags, client.TagsRequest{Repository: request.Repository, Tag: name})
+		page, err := s.Call(client.ListTags, client.TagsRequest{Repository: request.Repository, Tag: name})
 		if err != nil {
 			return nil, err
 		}

@@ -37,7 +37,7 @@ func verifyImage(s *cli.Session, args []string) error {
 	}
 
 	request := client.ImageRequest{Repository: img.Repo, Tag: img.Tag, Digest: img.Digest}
-	result, err := cli.CallAndPrint(s, client.Verify, request, func(w io.Writer, v client.Verification) {
+	result, err := s.CallAndPrint(client.Verify, request, func(w io.Writer, v client.Verification) {
 		fmt.Fprintf(w, "%s (%s) %s\n", img, cli.ShortDigest(v.Digest), cli.SignedBy(v))
 		if len(v.Missing) > 0 {
 			fmt.Fprintf(w, "the policy of %s demands a signature of %s\n", v.Policy, strings.Join(v.Missing, " and "))

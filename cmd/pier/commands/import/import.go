@@ -205,7 +205,7 @@ func (o *importOptions) createsPublicRepository(repos []string) (bool, error) {
 // warnIfBlocked warns if a policy keeps clients from pulling a tag of an imported repository. The images have been
 // stored, so a failed check doesn't fail the command.
 func (o *importOptions) warnIfBlocked(repo string) {
-	policies, _ := cli.Call(&o.Session, client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
+	policies, _ := o.Call(client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
 	if !slices.ContainsFunc(policies, func(p client.Policy) bool { return len(p.Signers) > 0 }) {
 		return
 	}

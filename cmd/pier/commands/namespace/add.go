@@ -18,7 +18,7 @@ func newAdd(s *cli.Session) *cobra.Command {
 			"`pier access grant` and `pier policy set`.",
 		Example: "  pier namespace add payments --owner group:payments --quota 500GiB",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.AddNamespace, func(args []string) (client.NamespaceRequest, string) {
+		RunE: s.RunAction(client.AddNamespace, func(args []string) (client.NamespaceRequest, string) {
 			request.Name = args[0]
 			return request, "added the namespace " + request.Name + ", owned by " + request.Owner
 		}),

@@ -16,7 +16,7 @@ func newList(s *cli.Session) *cobra.Command {
 		Short:   "List the namespaces that you manage",
 		Example: "  pier namespace ls",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.ListNamespaces, printNamespaces),
+		RunE:    s.RunQuery(client.ListNamespaces, printNamespaces),
 	}
 }
 

@@ -18,14 +18,14 @@ func newRemove(s *cli.Session) *cobra.Command {
 			"interrupted, run it again.",
 		Example: "  pier namespace rm payments --dry-run",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.RemoveNamespace, func(args []string) (client.NameRequest, string) {
+		RunE: s.RunAction(client.RemoveNamespace, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the namespace " + args[0]
 		}),
 	})
 }
 
 func namespaceRemoval(s *cli.Session, args []string) (cli.Effect, error) {
-	entries, err := cli.Call(s, client.PreviewNamespaceRemoval, client.NameRequest{Name: args[0]})
+	entries, err := s.Call(client.PreviewNamespaceRemoval, client.NameRequest{Name: args[0]})
 
 	changes := cli.Removes("namespace", args[0])
 	for _, entry := range entries {

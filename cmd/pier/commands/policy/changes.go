@@ -86,16 +86,16 @@ func changePolicy(s *cli.Session, change client.PolicyTest, verb string) error {
 
 func applyChange(s *cli.Session, change client.PolicyTest) (client.PolicyEffect, error) {
 	if change.Remove {
-		return cli.Call(s, client.RemovePolicy, change.Key())
+		return s.Call(client.RemovePolicy, change.Key())
 	}
-	return cli.Call(s, client.SetPolicy, change.Policy)
+	return s.Call(client.SetPolicy, change.Policy)
 }
 
 func previewPolicy(s *cli.Session, change client.PolicyTest) (client.PolicyEffect, error) {
 	stopProgress := cli.NewProgress(s.Cmd).ShowElapsed("examining the tags")
 	defer stopProgress()
 
-	effect, err := cli.Call(s, client.TestPolicy, change)
+	effect, err := s.Call(client.TestPolicy, change)
 	if err != nil {
 		return effect, err
 	}

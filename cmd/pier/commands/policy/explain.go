@@ -24,7 +24,7 @@ func newExplain(s *cli.Session) *cobra.Command {
 }
 
 func explain(s *cli.Session, request client.AppliedPoliciesRequest) error {
-	applied, err := cli.Call(s, client.ExplainPolicy, request)
+	applied, err := s.Call(client.ExplainPolicy, request)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ func newList(s *cli.Session) *cobra.Command {
 		Short:   "List the policies",
 		Example: "  pier policy ls",
 		Args:    cobra.NoArgs,
-		RunE: cli.RunQuery(s, client.ListPolicies, func(w io.Writer, policies []client.Policy) {
+		RunE: s.RunQuery(client.ListPolicies, func(w io.Writer, policies []client.Policy) {
 			printPolicies(w, policies, s.FitsTerminal())
 		}),
 	}

@@ -19,7 +19,7 @@ func New() *cobra.Command {
 
 // policyPatterns completes the patterns that have a policy, and the names of repositories.
 func policyPatterns(s *cli.Session, typed string) (patterns []string) {
-	policies, _ := cli.Call(s, client.ListPolicies, client.None{})
+	policies, _ := s.Call(client.ListPolicies, client.None{})
 	for _, policy := range policies {
 		patterns = append(patterns, policy.Pattern)
 	}

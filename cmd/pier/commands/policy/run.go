@@ -31,7 +31,7 @@ func newRun(s *cli.Session) *cobra.Command {
 
 // retentionRun describes `pier policy run`.
 func retentionRun(s *cli.Session, _ []string) (cli.Effect, error) {
-	forecast, err := cli.Call(s, client.TestPolicy, client.PolicyTest{Pattern: pattern.All})
+	forecast, err := s.Call(client.TestPolicy, client.PolicyTest{Pattern: pattern.All})
 	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusForbidden {
 		return cli.Effect{}, errors.New("only administrators can start a run; retention policies also run every hour, " +
 			"and `pier policy test PATTERN` shows an owner what they will delete")
@@ -90,7 +90,7 @@ func runPoliciesInSteps(s *cli.Session) (client.PolicyRun, error) {
 	request := client.PolicyRunRequest{Stepwise: true}
 
 	for {
-		step, err := cli.Call(s, client.RunPolicies, request)
+		step, err := s.Call(client.RunPolicies, request)
 		if err != nil && total.Deleted > 0 {
 			bar.Clear()
 			s.Warn("stopped after moving at least " + cli.Counted(total.Deleted, "tag") + " to the trash; run the command again")

@@ -51,7 +51,7 @@ func newSignerList(s *cli.Session) *cobra.Command {
 		Short:   "List the signers",
 		Example: "  pier policy signer ls",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.ListSigners, printSigners),
+		RunE:    s.RunQuery(client.ListSigners, printSigners),
 	}
 }
 
@@ -63,7 +63,7 @@ func newSignerRemove(s *cli.Session) *cobra.Command {
 		Short:   "Remove a signer that no policy uses",
 		Example: "  pier policy signer rm release",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.RemoveSigner, func(args []string) (client.NameRequest, string) {
+		RunE: s.RunAction(client.RemoveSigner, func(args []string) (client.NameRequest, string) {
 			name := signerIn(namespace, args[0])
 			return client.NameRequest{Name: name}, "removed the signer " + name
 		}),
@@ -107,7 +107,7 @@ func newSignerPut(
 		}
 
 		request := client.Signer{Name: args[0], Namespace: *namespace, Keys: keys}
-		_, err = cli.CallAndPrint(s, call, request, func(w io.Writer, signer client.Signer) {
+		_, err = s.CallAndPrint(call, request, func(w io.Writer, signer client.Signer) {
 			fmt.Fprintf(w, "%s the signer %s with %s\n", verb, signer.Name, cli.Counted(len(signer.Keys), "key"))
 		})
 		return err
@@ -158,7 +158,7 @@ func findSigner(s *cli.Session, arg string) (client.Signer, error) {
 		return client.Signer{}, err
 	}
 
-	return cli.FindListed(s, client.ListSigners, "signer", name, func(signer client.Signer) string { return signer.Name })
+	return s.FindListed(client.ListSigners, "signer", name, func(signer client.Signer) string { return signer.Name })
 }
 
 // fullSignerName returns the name of the signer that the node will change. Owners also see the administrators' signers,
@@ -170,7 +170,7 @@ func fullSignerName(s *cli.Session, arg string) (string, error) {
 	}
 
 	// This call lists no namespaces for an administrator.
-	access, err := cli.Call(s, client.ListAccess, client.None{})
+	access, err := s.Call(client.ListAccess, client.None{})
 	if err != nil || len(access.Namespaces) == 0 {
 		return name, err
 	}

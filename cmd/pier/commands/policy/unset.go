@@ -34,7 +34,7 @@ func unsetRules(s *cli.Session, pattern string, scope policyScope, rules []strin
 		return err
 	}
 
-	policies, err := cli.Call(s, client.ListPolicies, client.None{})
+	policies, err := s.Call(client.ListPolicies, client.None{})
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ func newRename(s *cli.Session) *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			request := client.RepositoryRequest{Repository: args[0], To: args[1]}
 			outcome := request.Repository + " is " + request.To + " now"
-			_, err := cli.CallAndPrint(s, client.RenameRepository, request, func(w io.Writer, change client.RuleChange) {
+			_, err := s.CallAndPrint(client.RenameRepository, request, func(w io.Writer, change client.RuleChange) {
 				cli.PrintRenamed(w, outcome, change)
 				if !change.NewReaders.IsZero() {
 					fmt.Fprintln(w, change.NewReaders.Describe(request.To))
@@ -44,7 +44,7 @@ type plannedRename struct {
 func renaming(s *cli.Session, args []string) (cli.Effect, error) {
 	request := client.RepositoryRequest{Repository: args[0], To: args[1]}
 	change, err := request.PreviewRename(func(name client.AppliedPoliciesRequest) ([]client.Policy, error) {
-		return cli.Call(s, client.ExplainPolicy, name)
+		return s.Call(client.ExplainPolicy, name)
 	})
 	if cli.IsPermanent(err) && !s.DryRun {
 		return cli.Effect{}, nil // The rename itself says best which permission is missing, or which name is invalid.

@@ -24,7 +24,7 @@ func newReadme(s *cli.Session) *cobra.Command {
 				fmt.Fprint(cmd.OutOrStdout(), texts.Readme) // The table writer would replace tabs.
 			}
 
-			_, err := cli.CallAndPrint(s, client.GetReadme, client.RepositoryName{Repository: args[0]}, printReadme)
+			_, err := s.CallAndPrint(client.GetReadme, client.RepositoryName{Repository: args[0]}, printReadme)
 			return err
 		},
 	}

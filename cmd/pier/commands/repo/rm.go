@@ -60,6 +60,6 @@ func deleteRepository(s *cli.Session, name string) error {
 
 	request := client.RepositoryName{Repository: repo.Name}
 	outcome := fmt.Sprintf("deleted %s; undo with `pier trash restore %s` within %s", repo.Name, repo.Name, undo)
-	_, err = cli.CallAndPrint(s, client.DeleteRepository, request, cli.PrintLine(outcome))
+	_, err = s.CallAndPrint(client.DeleteRepository, request, cli.PrintLine(outcome))
 	return err
 }

@@ -40,7 +40,7 @@ func newSet(s *cli.Session) *cobra.Command {
 				request.Readme = &readme
 			}
 
-			_, err := cli.CallAndPrint(s, client.SetRepository, request, cli.PrintLine("updated "+request.Repository))
+			_, err := s.CallAndPrint(client.SetRepository, request, cli.PrintLine("updated "+request.Repository))
 			return err
 		},
 	}

@@ -68,6 +68,6 @@ func addRobot(s *cli.Session, request client.RobotRequest, grants []string) erro
 		}
 	}
 
-	_, err = cli.CallAndPrint(s, client.AddRobot, request, show)
+	_, err = s.CallAndPrint(client.AddRobot, request, show)
 	return err
 }

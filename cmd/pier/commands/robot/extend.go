@@ -17,7 +17,7 @@ func newExtend(s *cli.Session) *cobra.Command {
 		Long:    "You can also extend a robot that has already expired.",
 		Example: "  pier robot extend ci --expires 90d\n  pier robot extend ci --expires never",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: s.RunAction(client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			change := client.PrincipalChange{Name: args[0], TTL: &ttl}
 			if units.IsUnlimited(ttl) {
 				return change, change.Name + " never expires"

@@ -19,7 +19,7 @@ func newRotate(s *cli.Session) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request := client.RotateRequest{Name: args[0], Grace: grace}
-			_, err := cli.CallAndPrint(s, client.RotateRobot, request, printSecret)
+			_, err := s.CallAndPrint(client.RotateRobot, request, printSecret)
 			return err
 		},
 	}

@@ -22,7 +22,7 @@ func newSet(s *cli.Session) *cobra.Command {
 			}
 
 			change := client.PrincipalChange{Name: args[0], Login: login, Secret: secret}
-			if _, err := cli.Call(s, client.ChangePrincipal, change); err != nil {
+			if _, err := s.Call(client.ChangePrincipal, change); err != nil {
 				return err
 			}
 			return s.Show(client.NameRequest{Name: change.Name}, "changed the credentials of %s", change.Name)

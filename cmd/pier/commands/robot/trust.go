@@ -45,7 +45,7 @@ func newListTrust(s *cli.Session) *cobra.Command {
 			"administrators can add or change such a rule. `pier access inventory` shows the fingerprints.",
 		Example: "  pier robot trust ls",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.ListTrustRules, printTrustRules),
+		RunE:    s.RunQuery(client.ListTrustRules, printTrustRules),
 	}
 }
 
@@ -64,7 +64,7 @@ func newRemoveTrust(s *cli.Session) *cobra.Command {
 		Short:   "Remove a trust rule and log out the jobs that used it",
 		Example: "  pier robot trust rm ci",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.RemoveTrustRule, func(args []string) (client.NameRequest, string) {
+		RunE: s.RunAction(client.RemoveTrustRule, func(args []string) (client.NameRequest, string) {
 			return client.NameRequest{Name: args[0]}, "removed the trust rule " + args[0]
 		}),
 	})
@@ -96,7 +96,7 @@ func newAddTrust(s *cli.Session) *cobra.Command {
 
 func addTrustRule(s *cli.Session, request client.TrustRequest) error {
 	request.Rule.Robot = cmp.Or(request.Rule.Robot, request.Rule.Name)
-	if _, err := cli.Call(s, client.AddTrustRule, request); err != nil {
+	if _, err := s.Call(client.AddTrustRule, request); err != nil {
 		return err
 	}
 
@@ -122,7 +122,7 @@ func testTrustRules(s *cli.Session, _ []string) error {
 	}
 
 	request := client.TrustTest{Token: strings.TrimSpace(token)}
-	results, err := cli.CallAndPrint(s, client.TestTrustRules, request, printTrustResults)
+	results, err := s.CallAndPrint(client.TestTrustRules, request, printTrustResults)
 
 	accepted := slices.ContainsFunc(results, func(result client.TrustResult) bool { return result.Admits })
 	return cli.ExitUnless(accepted, cli.ExitNo, err)
@@ -139,7 +139,7 @@ func printTrustResults(w io.Writer, results []client.TrustResult) {
 }
 
 func trustRemoval(s *cli.Session, args []string) (cli.Effect, error) {
-	rule, err := cli.FindListed(s, client.ListTrustRules, "trust rule", args[0],
+	rule, err := s.FindListed(client.ListTrustRules, "trust rule", args[0],
 		func(r client.TrustRule) string { return r.Name })
 	if err != nil {
 		return cli.Effect{}, err

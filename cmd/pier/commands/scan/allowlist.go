@@ -24,7 +24,7 @@ func newAllowlist() *cobra.Command {
 		Short:   "List the entries of the allowlist",
 		Example: "  pier scan allowlist ls",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.ListAllowlist, printAllowlist),
+		RunE:    s.RunQuery(client.ListAllowlist, printAllowlist),
 	}
 
 	return s.Group("allowlist", "Dismiss vulnerabilities in a repository or namespace", allowlistExample,
@@ -46,7 +46,7 @@ func newAllowlistAdd(s *cli.Session) *cobra.Command {
 			}
 
 			entry.ID, entry.Pattern = args[0], args[1]
-			_, err := cli.CallAndPrint(s, client.AddAllowlistEntry, entry, func(w io.Writer, added client.AllowlistEntry) {
+			_, err := s.CallAndPrint(client.AddAllowlistEntry, entry, func(w io.Writer, added client.AllowlistEntry) {
 				fmt.Fprintf(w, "dismissed %s in %s until %s\n", added.ID, added.Pattern, added.Expires)
 			})
 			return err
@@ -67,7 +67,7 @@ func newAllowlistRemove(s *cli.Session) *cobra.Command {
 		Short:   "Remove an entry, which reopens its findings",
 		Example: "  pier scan allowlist rm CVE-2026-1234 'payments/**'",
 		Args:    cobra.ExactArgs(2),
-		RunE: cli.RunAction(s, client.RemoveAllowlistEntry, func(args []string) (client.AllowlistKey, string) {
+		RunE: s.RunAction(client.RemoveAllowlistEntry, func(args []string) (client.AllowlistKey, string) {
 			key := client.AllowlistKey{ID: args[0], Pattern: args[1], Namespace: namespace}
 			return key, "removed " + key.ID + " from the allowlist of " + key.Pattern
 		}),

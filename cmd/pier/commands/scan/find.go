@@ -114,7 +114,7 @@ func matchesUnusedImages(s *cli.Session, request client.FindRequest) bool {
 	}
 
 	request.InUse = false
-	found, err := cli.Call(s, client.Find, request)
+	found, err := s.Call(client.Find, request)
 	return err == nil && (found.Searched.Images > 0 || found.Next != "")
 }
 
@@ -206,7 +206,7 @@ func findInAllPages(s *cli.Session, request client.FindRequest) (client.Found, e
 	defer stopProgress()
 
 	found := client.Found{Matches: []client.Match{}}
-	for page, err := range cli.Pages(s, client.Find, request, cli.NextMatches) {
+	for page, err := range s.Pages(client.Find, request, cli.NextMatches) {
 		if err != nil {
 			return client.Found{}, err
 		}

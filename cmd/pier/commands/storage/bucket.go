@@ -34,7 +34,7 @@ func newBucket() *cobra.Command {
 		Example: "  pier storage bucket show",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			_, err := cli.CallAndPrint(s, client.GetBucket, client.BucketQuery{Check: true}, printBucket)
+			_, err := s.CallAndPrint(client.GetBucket, client.BucketQuery{Check: true}, printBucket)
 			return err
 		},
 	}
@@ -44,7 +44,7 @@ func newBucket() *cobra.Command {
 		Short:   "Stop writing to the bucket and deleting from it",
 		Example: "  pier storage bucket pause",
 		Args:    cobra.NoArgs,
-		RunE: cli.RunAction(s, client.PauseBucket, func([]string) (client.None, string) {
+		RunE: s.RunAction(client.PauseBucket, func([]string) (client.None, string) {
 			return client.None{}, "paused the bucket; new layers stay on the disks until `pier storage bucket resume`"
 		}),
 	}
@@ -122,7 +122,7 @@ func newBucketSet(s *cli.Session) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request.URL = args[0]
-			_, err := cli.CallAndPrint(s, client.SetBucket, request, printBucket)
+			_, err := s.CallAndPrint(client.SetBucket, request, printBucket)
 			return err
 		},
 	}
@@ -146,7 +146,7 @@ func newBucketSync(s *cli.Session) *cobra.Command {
 }
 
 func syncBucket(s *cli.Session, _ []string) error {
-	asked, err := cli.Call(s, client.SyncBucket, client.None{})
+	asked, err := s.Call(client.SyncBucket, client.None{})
 	if err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func followBucket(
 	var lastDone int64
 
 	for {
-		b, err := cli.Call(s, client.GetBucket, client.BucketQuery{})
+		b, err := s.Call(client.GetBucket, client.BucketQuery{})
 		if err != nil || isDone(b) {
 			return b, err
 		}
@@ -219,7 +219,7 @@ func newBucketResume(s *cli.Session) *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			location.URL = cli.OptionalArg(args)
 
-			_, err := cli.CallAndPrint(s, client.ResumeBucket, location, func(w io.Writer, found client.Takeover) {
+			_, err := s.CallAndPrint(client.ResumeBucket, location, func(w io.Writer, found client.Takeover) {
 				fmt.Fprintln(w, strings.Join(append(describeTakeover(found), "the bucket is active"), "\n"))
 			})
 			return err
@@ -229,7 +229,7 @@ func newBucketResume(s *cli.Session) *cobra.Command {
 
 	return s.AsksAbout(func(s *cli.Session, args []string) (cli.Effect, error) {
 		location.URL = cli.OptionalArg(args)
-		found, err := cli.Call(s, client.PlanTakeover, location)
+		found, err := s.Call(client.PlanTakeover, location)
 
 		return cli.Effect{
 			Details:  describeTakeover(found),
@@ -260,7 +260,7 @@ func describeTakeover(found client.Takeover) []string {
 
 func newBucketRemove(s *cli.Session) *cobra.Command {
 	describe := func(s *cli.Session, _ []string) (cli.Effect, error) {
-		b, err := cli.Call(s, client.GetBucket, client.BucketQuery{})
+		b, err := s.Call(client.GetBucket, client.BucketQuery{})
 		summary := cli.FormatSize(b.Stored.Bytes) + " would move back to the disks, and the snapshots would end"
 		changes := []cli.Change{{Action: "remove", Kind: "bucket", Name: b.URL, Bytes: &b.Stored.Bytes}}
 		return cli.Effect{Summary: summary, Question: "Continue?", OnlyAtTerminal: true, Changes: changes}, err
@@ -277,13 +277,13 @@ func newBucketRemove(s *cli.Session) *cobra.Command {
 }
 
 func removeBucket(s *cli.Session, _ []string) error {
-	if _, err := cli.Call(s, client.RemoveBucket, client.None{}); err != nil {
+	if _, err := s.Call(client.RemoveBucket, client.None{}); err != nil {
 		return err
 	}
 
 	// The progress is that of the node with the most left to fetch.
 	moved := func(b client.Bucket) (int64, int64) {
-		status, _ := cli.Call(s, client.GetStatus, client.None{})
+		status, _ := s.Call(client.GetStatus, client.None{})
 
 		var left int64
 		for _, node := range status.Nodes {

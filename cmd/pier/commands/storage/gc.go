@@ -38,7 +38,7 @@ func newGC() *cobra.Command {
 			}
 
 			request := client.CollectionRequest{Repository: cli.OptionalArg(args)}
-			_, err := cli.CallAndPrint(s, client.GetCollection, request, printGCStatus)
+			_, err := s.CallAndPrint(client.GetCollection, request, printGCStatus)
 			return err
 		},
 	}

@@ -35,11 +35,11 @@ func newScrub() *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if now || request.ReadBucket {
-				_, err := cli.CallAndPrint(s, client.StartScrub, request, printScrubStarted)
+				_, err := s.CallAndPrint(client.StartScrub, request, printScrubStarted)
 				return err
 			}
 
-			_, err := cli.CallAndPrint(s, client.GetScrub, client.None{}, printScrub)
+			_, err := s.CallAndPrint(client.GetScrub, client.None{}, printScrub)
 			return err
 		},
 	}

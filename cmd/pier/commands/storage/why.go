@@ -21,7 +21,7 @@ func newWhy() *cobra.Command {
 		Example: "  pier storage why team/app:1.2\n  pier storage why sha256:9f2c41d07be3",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			_, err := cli.CallAndPrint(s, client.Why, whyRequest(args[0]), printReasons)
+			_, err := s.CallAndPrint(client.Why, whyRequest(args[0]), printReasons)
 			return err
 		},
 	}

@@ -70,7 +70,7 @@ func CollectInSteps(s *cli.Session, request client.CollectRequest) error {
 	request.Stepwise = true
 
 	for {
-		step, err := cli.Call(s, client.Collect, request)
+		step, err := s.Call(client.Collect, request)
 		if err != nil && request.Resume != "" {
 			bar.Clear()
 			s.Warn(fmt.Sprintf("stopped after freeing at least %s; run the command again to continue",

@@ -347,7 +347,7 @@ func (r *restoration) restore(entries []client.Deleted) error {
 
 func (r *restoration) restoreRepository(entry client.Deleted) error {
 	request := client.RepositoryRequest{Repository: entry.Repository, To: r.newName}
-	change, err := cli.Call(r.session, client.RestoreRepository, request)
+	change, err := r.session.Call(client.RestoreRepository, request)
 
 	name := cmp.Or(r.newName, entry.Repository)
 	if !change.NewReaders.IsZero() {
@@ -418,7 +418,7 @@ func (r *restoration) restoreBatch(repo string, batch []client.Deleted) error {
 		request.Tags = append(request.Tags, client.TagAt{Tag: entry.Tag, Digest: entry.Digest})
 	}
 
-	response, err := cli.Call(r.session, client.RestoreTags, request)
+	response, err := r.session.Call(client.RestoreTags, request)
 	if cli.IsPermanent(err) {
 		// The node has refused every tag, and named only one reason.
 		return r.restoreEach(batch)
@@ -453,7 +453,7 @@ func (r *restoration) restoreEach(entries []client.Deleted) error {
 			request.Tags = []string{entry.Tag}
 		}
 
-		_, restoreErr := cli.Call(r.session, client.SetTags, request)
+		_, restoreErr := r.session.Call(client.SetTags, request)
 		if err := r.record(deletedImage(entry), restoreErr); err != nil {
 			return err
 		}
@@ -482,7 +482,7 @@ func (r *restoration) record(name cli.Image, err error) error {
 // warnOfRetention warns that a restored tag may be deleted again, if a retention rule selects one of the tags.
 func warnOfRetention(s *cli.Session, repo string, tags []string) {
 	// The tag is already restored, so a failure here must not fail the command.
-	applied, _ := cli.Call(s, client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
+	applied, _ := s.Call(client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
 
 	for _, r := range client.RulesOf(applied...) {
 		isSelected := func(tag string) bool { return len(r.Tags) == 0 || pattern.NewTagList(r.Tags...).Match(tag) }

@@ -29,7 +29,7 @@ func acceptUpdate(s *cli.Session, args []string) error {
 	}
 
 	request := client.MoveRequest{Repository: img.Repo, Tag: img.Tag, Digest: img.Digest}
-	_, err = cli.CallAndPrint(s, client.AcceptMove, request, func(w io.Writer, m client.WaitingMove) {
+	_, err = s.CallAndPrint(client.AcceptMove, request, func(w io.Writer, m client.WaitingMove) {
 		fmt.Fprintf(w, "%s:%s now points at %s\n", m.Repository, m.Tag, m.Digest)
 	})
 	return err

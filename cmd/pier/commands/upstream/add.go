@@ -63,7 +63,7 @@ func addUpstream(s *cli.Session, name string, flags *upstreamFlags) error {
 		return planUpstream(s, client.PlanRequest{UpstreamRequest: request, New: true})
 	}
 
-	change, err := cli.CallAndPrint(s, client.AddUpstream, request, func(w io.Writer, c client.UpstreamChange) {
+	change, err := s.CallAndPrint(client.AddUpstream, request, func(w io.Writer, c client.UpstreamChange) {
 		if c.Failure != "" {
 			fmt.Fprintf(w, "added %s, but nothing can be copied from it yet\n", c.Name)
 			return

@@ -31,7 +31,7 @@ func newList(s *cli.Session) *cobra.Command {
 
 func listUpstreams(s *cli.Session, args []string) error {
 	if len(args) == 0 {
-		_, err := cli.CallAndPrint(s, client.ListUpstreams, client.None{}, printUpstreams)
+		_, err := s.CallAndPrint(client.ListUpstreams, client.None{}, printUpstreams)
 		return err
 	}
 
@@ -39,7 +39,7 @@ func listUpstreams(s *cli.Session, args []string) error {
 		return cli.UsageError("use either -q or NAME")
 	}
 
-	_, err := cli.CallAndPrint(s, client.GetUpstream, client.NameRequest{Name: args[0]}, printUpstream)
+	_, err := s.CallAndPrint(client.GetUpstream, client.NameRequest{Name: args[0]}, printUpstream)
 	return err
 }
 

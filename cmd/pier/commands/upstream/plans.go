@@ -23,7 +23,7 @@ func collisionsText(names []string) string {
 // planUpstream implements --dry-run: it prints what a change or a sync would do. The exit code is 3 if the upstream is
 // failing, or if some images couldn't be copied.
 func planUpstream(s *cli.Session, request client.PlanRequest) error {
-	change, err := cli.CallAndPrint(s, client.PlanUpstream, request, printUpstreamPlan)
+	change, err := s.CallAndPrint(client.PlanUpstream, request, printUpstreamPlan)
 
 	isComplete := change.Plan == nil || change.Plan.Complete()
 	return cli.ExitUnless(change.Failure == "" && isComplete, cli.ExitNo, err)

@@ -35,7 +35,7 @@ func newRemove(s *cli.Session) *cobra.Command {
 // syncAndRemove implements `pier upstream rm`. An upstream with a scheduled sync is synced once more before it is
 // removed.
 func syncAndRemove(s *cli.Session, name string, force bool) error {
-	upstream, err := cli.Call(s, client.GetUpstream, client.NameRequest{Name: name})
+	upstream, err := s.Call(client.GetUpstream, client.NameRequest{Name: name})
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func removeUpstream(s *cli.Session, u client.Upstream, force bool) error {
 			"--force removes it anyway", u.Name)
 	}
 
-	if _, err := cli.Call(s, client.RemoveUpstream, client.UpstreamRemoval{Name: u.Name, Force: force}); err != nil {
+	if _, err := s.Call(client.RemoveUpstream, client.UpstreamRemoval{Name: u.Name, Force: force}); err != nil {
 		return err
 	}
 

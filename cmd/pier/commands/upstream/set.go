@@ -54,7 +54,7 @@ func setUpstream(s *cli.Session, name string, flags *upstreamFlags) error {
 		return err
 	}
 
-	change, err := cli.CallAndPrint(s, client.SetUpstream, request, func(w io.Writer, c client.UpstreamChange) {
+	change, err := s.CallAndPrint(client.SetUpstream, request, func(w io.Writer, c client.UpstreamChange) {
 		fmt.Fprintf(w, "changed %s\n", c.Name)
 		printUpstreamSettings(w, c.Settings)
 	})
@@ -66,7 +66,7 @@ func setUpstream(s *cli.Session, name string, flags *upstreamFlags) error {
 // upstreamChange describes `pier upstream set`, which blocks the mirrored repositories that a new allow list excludes.
 func upstreamChange(s *cli.Session, request client.UpstreamRequest) (cli.Effect, error) {
 	blocked, err := request.NewlyExcluded(func(plan client.PlanRequest) (client.UpstreamChange, error) {
-		return cli.Call(s, client.PlanUpstream, plan)
+		return s.Call(client.PlanUpstream, plan)
 	})
 	if err != nil || len(blocked) == 0 {
 		return cli.Effect{}, err

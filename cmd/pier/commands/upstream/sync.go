@@ -68,7 +68,7 @@ func printSyncResult(w io.Writer, u client.Upstream) {
 // syncUpstream requests a sync run, and shows the progress until the run ends. The result is the upstream's new status,
 // whose LastPass field describes the run and is never nil.
 func syncUpstream(s *cli.Session, name string) (client.Upstream, error) {
-	if _, err := cli.Call(s, client.SyncUpstream, client.UpstreamName{Name: name}); err != nil {
+	if _, err := s.Call(client.SyncUpstream, client.UpstreamName{Name: name}); err != nil {
 		return client.Upstream{}, err
 	}
 
@@ -85,7 +85,7 @@ func syncUpstream(s *cli.Session, name string) (client.Upstream, error) {
 			return client.Upstream{}, interrupted
 		}
 
-		upstream, err := cli.Call(s, client.GetUpstream, client.NameRequest{Name: name})
+		upstream, err := s.Call(client.GetUpstream, client.NameRequest{Name: name})
 		switch {
 		case s.Context().Err() != nil:
 			return client.Upstream{}, interrupted

@@ -24,7 +24,7 @@ func newTest(s *cli.Session) *cobra.Command {
 
 func testUpstream(s *cli.Session, args []string) error {
 	request := client.UpstreamName{Name: args[0]}
-	result, err := cli.CallAndPrint(s, client.TestUpstream, request, func(w io.Writer, result client.UpstreamTest) {
+	result, err := s.CallAndPrint(client.TestUpstream, request, func(w io.Writer, result client.UpstreamTest) {
 		if result.Failure != "" {
 			fmt.Fprintf(w, "%s fails: %s\n", request.Name, result.Failure)
 		} else {

@@ -30,7 +30,7 @@ func unblockImage(s *cli.Session, args []string) error {
 	}
 
 	request := client.BlockedImage{Repository: img.Repo, Digest: img.Digest}
-	_, err := cli.CallAndPrint(s, client.UnblockImage, request, func(w io.Writer, b client.BlockedImage) {
+	_, err := s.CallAndPrint(client.UnblockImage, request, func(w io.Writer, b client.BlockedImage) {
 		fmt.Fprintf(w, "%s can be pulled from its upstream again\n", cli.Image{Repo: b.Repository, Digest: b.Digest})
 	})
 	return err

@@ -22,7 +22,7 @@ func upstreamNames(s *cli.Session, _ string) (names []string) {
 		return []string{"docker.io", "ghcr.io", "quay.io", "registry.k8s.io"}
 	}
 
-	upstreams, _ := cli.Call(s, client.ListUpstreams, client.None{})
+	upstreams, _ := s.Call(client.ListUpstreams, client.None{})
 	for _, upstream := range upstreams {
 		names = append(names, upstream.Name)
 	}
@@ -33,17 +33,17 @@ func upstreamNames(s *cli.Session, _ string) (names []string) {
 // heldImages returns shell completions: the blocked images for `pier upstream unblock`, and otherwise the tags that
 // have a pending update.
 func heldImages(s *cli.Session, _ string) (names []string) {
-	upstreams, _ := cli.Call(s, client.ListUpstreams, client.None{})
+	upstreams, _ := s.Call(client.ListUpstreams, client.None{})
 	for _, upstream := range upstreams {
 		switch {
 		case s.Cmd.Name() == "unblock":
-			details, _ := cli.Call(s, client.GetUpstream, client.NameRequest{Name: upstream.Name})
+			details, _ := s.Call(client.GetUpstream, client.NameRequest{Name: upstream.Name})
 			for _, blocked := range details.Blocked {
 				names = append(names, blocked.Repository+"@"+blocked.Digest)
 			}
 
 		case upstream.Waiting > 0:
-			details, _ := cli.Call(s, client.GetUpstream, client.NameRequest{Name: upstream.Name})
+			details, _ := s.Call(client.GetUpstream, client.NameRequest{Name: upstream.Name})
 			for _, update := range details.Moves {
 				names = append(names, update.Repository+":"+update.Tag)
 			}

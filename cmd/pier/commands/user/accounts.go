@@ -16,7 +16,7 @@ var ErrUsersHidden error = &client.Error{
 
 // FindAccount returns a user or a robot, and the grants that name it.
 func FindAccount(s *cli.Session, kind, name string) (client.Principal, []client.Grant, error) {
-	access, err := cli.Call(s, client.ListAccess, client.None{})
+	access, err := s.Call(client.ListAccess, client.None{})
 	if err != nil {
 		return client.Principal{}, nil, err
 	}

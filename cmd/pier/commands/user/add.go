@@ -47,7 +47,7 @@ func addUser(s *cli.Session, request client.UserRequest, password cli.PasswordFl
 		request.Password = typed
 	}
 
-	added, err := cli.Call(s, client.AddUser, request)
+	added, err := s.Call(client.AddUser, request)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ func NewSetDisabled(s *cli.Session, kind, verb, short string) *cobra.Command {
 		Short:   short,
 		Example: "  pier " + kind + " " + verb + " " + exampleNames[kind],
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: s.RunAction(client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Disabled: &disabled}, verb + "d " + args[0]
 		}),
 	}

@@ -96,7 +96,7 @@ func importUser(s *cli.Session, line string, groups []string) error {
 	}
 
 	request := client.UserRequest{Name: name, Hash: hash, Groups: groups}
-	if _, err := cli.Call(s, client.AddUser, request); err != nil {
+	if _, err := s.Call(client.AddUser, request); err != nil {
 		return fmt.Errorf("%.40q: %w", name, err)
 	}
 

@@ -25,7 +25,7 @@ func NewList(s *cli.Session, kind string) *cobra.Command {
 }
 
 func listPrincipals(s *cli.Session, kind string) error {
-	access, err := cli.Call(s, client.ListAccess, client.None{})
+	access, err := s.Call(client.ListAccess, client.None{})
 	if err != nil {
 		return err
 	}

@@ -45,7 +45,7 @@ func resetPassword(s *cli.Session, name string, password cli.PasswordFlags) erro
 	}
 
 	change := client.PrincipalChange{Name: name, Password: &typed}
-	_, err = cli.CallAndPrint(s, client.ChangePrincipal, change, cli.PrintLine("changed the password of "+name))
+	_, err = s.CallAndPrint(client.ChangePrincipal, change, cli.PrintLine("changed the password of "+name))
 	return err
 }
 
@@ -57,7 +57,7 @@ func changeOwnPassword(s *cli.Session, password cli.PasswordFlags) error {
 		return err
 	}
 
-	account, err := cli.Call(s, client.GetAccount, client.None{})
+	account, err := s.Call(client.GetAccount, client.None{})
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func changeOwnPassword(s *cli.Session, password cli.PasswordFlags) error {
 		return err
 	}
 
-	if _, err := cli.Call(s, client.ChangePassword, change); err != nil {
+	if _, err := s.Call(client.ChangePassword, change); err != nil {
 		return err
 	}
 
@@ -120,7 +120,7 @@ func isOrdinaryUser(s *cli.Session, name string) bool {
 		return false
 	}
 
-	account, err := cli.Call(s, client.GetAccount, client.None{})
+	account, err := s.Call(client.GetAccount, client.None{})
 	if err != nil || account.Name != name {
 		return false
 	}

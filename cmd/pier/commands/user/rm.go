@@ -27,7 +27,7 @@ func removePrincipal(s *cli.Session, kind, name string) error {
 	outcome := "removed " + name + " and its grants"
 
 	// An unreadable list must not keep an administrator from revoking access.
-	lists, err := cli.Call(s, client.ListInUse, client.None{})
+	lists, err := s.Call(client.ListInUse, client.None{})
 	if err != nil {
 		outcome += "\nif it had an in-use list, retention policies can now delete those images"
 	} else if slices.ContainsFunc(lists, func(list client.InUseList) bool { return list.Owner == name }) {
@@ -36,7 +36,7 @@ func removePrincipal(s *cli.Session, kind, name string) error {
 	}
 
 	request := client.RemovalRequest{Name: name, Kind: kind}
-	_, err = cli.CallAndPrint(s, client.RemovePrincipal, request, cli.PrintLine(outcome))
+	_, err = s.CallAndPrint(client.RemovePrincipal, request, cli.PrintLine(outcome))
 	return err
 }
 
@@ -57,7 +57,7 @@ func accountRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 	details = append(describeLostOwners(s, account.Name), details...) // A question shows only the first details.
 
 	// An unreadable list must not keep anyone from revoking access.
-	lists, err := cli.Call(s, client.ListInUse, client.None{})
+	lists, err := s.Call(client.ListInUse, client.None{})
 	if err != nil {
 		details = append(details, "its in-use list, if it has one")
 	}
@@ -80,7 +80,7 @@ func accountRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 
 // describeLostOwners names the namespaces that have no other owner than an account.
 func describeLostOwners(s *cli.Session, account string) []string {
-	namespaces, err := cli.Call(s, client.ListNamespaces, client.None{})
+	namespaces, err := s.Call(client.ListNamespaces, client.None{})
 	if err != nil {
 		s.Warn("can't tell whether a namespace would lose its last owner: " + err.Error())
 	}

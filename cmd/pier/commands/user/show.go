@@ -31,7 +31,7 @@ func showPrincipal(s *cli.Session, kind, name string) error {
 
 	return s.Print(account, func(w io.Writer) {
 		// Only the text needs this call, and the account's credentials are worth showing even if it fails.
-		identity, err := cli.Call(s, client.DescribeAccount, client.NameRequest{Name: name})
+		identity, err := s.Call(client.DescribeAccount, client.NameRequest{Name: name})
 		if err != nil {
 			s.Warn("can't show the groups and permissions; `pier access ls` lists the grants: " + err.Error())
 		} else {

@@ -16,7 +16,7 @@ func newUnbind(s *cli.Session) *cobra.Command {
 			"permissions. The user's sessions and personal tokens are revoked.",
 		Example: "  pier user unbind carol",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
+		RunE: s.RunAction(client.ChangePrincipal, func(args []string) (client.PrincipalChange, string) {
 			return client.PrincipalChange{Name: args[0], Unbind: true}, "the next login as " + args[0] + " binds the user again"
 		}),
 	})

@@ -56,7 +56,7 @@ func addWebhook(s *cli.Session, args []string, request client.WebhookRequest) er
 		request.Registry = &s.Server
 	}
 
-	_, err := cli.CallAndPrint(s, client.AddWebhook, request, func(w io.Writer, added client.WebhookAdded) {
+	_, err := s.CallAndPrint(client.AddWebhook, request, func(w io.Writer, added client.WebhookAdded) {
 		if added.Secret == "" || s.Cmd.Flag("format").Value.String() == "slack" {
 			fmt.Fprintf(w, "added %s\n", request.Name)
 			return

@@ -24,7 +24,7 @@ func newDeliveries(s *cli.Session) *cobra.Command {
 }
 
 func listDeliveries(s *cli.Session, args []string) error {
-	list, err := cli.CallAndPrint(s, client.ListDeliveries, client.WebhookName{Name: args[0]}, printDeliveries)
+	list, err := s.CallAndPrint(client.ListDeliveries, client.WebhookName{Name: args[0]}, printDeliveries)
 	if err != nil {
 		return err
 	}

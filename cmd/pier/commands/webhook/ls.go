@@ -17,7 +17,7 @@ func newList(s *cli.Session) *cobra.Command {
 		Short:   "List the webhooks and their delivery status",
 		Example: "  pier webhook ls\n  pier webhook ls -o json",
 		Args:    cobra.NoArgs,
-		RunE:    cli.RunQuery(s, client.ListWebhooks, printWebhooks),
+		RunE:    s.RunQuery(client.ListWebhooks, printWebhooks),
 	}
 }
 

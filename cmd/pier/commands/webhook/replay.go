@@ -21,7 +21,7 @@ func newReplay(s *cli.Session) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request.Name = args[0]
-			_, err := cli.CallAndPrint(s, client.ReplayWebhook, request, printReplay)
+			_, err := s.CallAndPrint(client.ReplayWebhook, request, printReplay)
 			return err
 		},
 	}

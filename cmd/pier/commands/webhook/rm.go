@@ -14,7 +14,7 @@ func newRemove(s *cli.Session) *cobra.Command {
 }
 
 func webhookRemoval(s *cli.Session, args []string) (cli.Effect, error) {
-	hook, err := cli.FindListed(s, client.ListWebhooks, "webhook", args[0],
+	hook, err := s.FindListed(client.ListWebhooks, "webhook", args[0],
 		func(w client.Webhook) string { return w.Name })
 	if err != nil {
 		return cli.Effect{}, err

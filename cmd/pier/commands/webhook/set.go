@@ -38,6 +38,6 @@ func setWebhook(s *cli.Session, args []string, request client.WebhookRequest) er
 		return cli.UsageError("name a setting to change%s", cli.SeeHelp)
 	}
 
-	_, err := cli.CallAndPrint(s, client.SetWebhook, request, cli.PrintLine("changed "+request.Name))
+	_, err := s.CallAndPrint(client.SetWebhook, request, cli.PrintLine("changed "+request.Name))
 	return err
 }

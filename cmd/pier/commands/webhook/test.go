@@ -35,7 +35,7 @@ func testWebhook(s *cli.Session, args []string) error {
 		request.Tag = img.Tag
 	}
 
-	result, err := cli.CallAndPrint(s, client.TestWebhook, request, func(w io.Writer, t client.WebhookTest) {
+	result, err := s.CallAndPrint(client.TestWebhook, request, func(w io.Writer, t client.WebhookTest) {
 		if t.Failure != "" {
 			fmt.Fprintf(w, "%s fails: %s\n", t.Host, t.Failure)
 		} else {

@@ -28,7 +28,7 @@ func newAction(
 		Short:   short,
 		Example: "  pier webhook " + verb + " argo",
 		Args:    cobra.ExactArgs(1),
-		RunE: cli.RunAction(s, call, func(args []string) (client.WebhookName, string) {
+		RunE: s.RunAction(call, func(args []string) (client.WebhookName, string) {
 			return client.WebhookName{Name: args[0]}, outcome + " " + args[0]
 		}),
 	}
@@ -40,7 +40,7 @@ func webhookNames(s *cli.Session, _ string) (names []string) {
 		return nil
 	}
 
-	all, _ := cli.Call(s, client.ListWebhooks, client.None{})
+	all, _ := s.Call(client.ListWebhooks, client.None{})
 	for _, w := range all {
 		names = append(names, w.Name)
 	}
