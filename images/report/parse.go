@@ -1,10 +1,12 @@
 package report
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
+	"unicode/utf8"
 
 	"pier/internal/jsonlimit"
 )
@@ -118,10 +120,19 @@ func unquote(value []byte) []byte {
 	return []byte(text)
 }
 
-// decode is like json.Unmarshal, but bounds memory use by rejecting documents with more than maxElements elements.
+// decode is like json.Unmarshal, but bounds memory use by rejecting documents with too many elements or very long keys.
 func decode(data []byte, into any) error {
-	if elements, _ := jsonlimit.Count(data); elements > maxElements {
+	shape := jsonlimit.Measure(data)
+	if shape.Elements > maxElements {
 		return errTooMany
+	}
+	if shape.Path > jsonlimit.MaxPath {
+		return errLongKeys
+	}
+
+	// encoding/json would replace each invalid byte with three, in a buffer that it enlarges again and again.
+	if !utf8.Valid(data) {
+		data = bytes.ToValidUTF8(data, []byte("?"))
 	}
 
 	err := json.Unmarshal(data, into)

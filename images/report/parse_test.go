@@ -144,6 +144,10 @@ func TestHostileDocumentsAreRejectedWithBoundedMemory(t *testing.T) {
 		`{"spdxVersion":"\"[","packages":` + many("0", 1<<21) + "}": errTooMany,
 
 		`{"bomFormat":"CycloneDX","vulnerabilities":[{"affects":` + many("{}", maxEntries) + "}]}": errTooMany,
+
+		`{"` + strings.Repeat("~", MaxSize/2) + `":x}`:                  errLongKeys,
+		strings.Repeat(`{"`+strings.Repeat("k", 4000)+`":`, 4000) + "x": errLongKeys,
+		`{"name":"` + strings.Repeat("\xff", MaxSize/2) + `"}`:          ErrFormat,
 	} {
 		data := []byte(document)
 		var before, after runtime.MemStats

@@ -26,6 +26,7 @@ var (
 
 	errTooLarge  = fmt.Errorf("%w: larger than the limit of %d MiB", ErrInvalid, MaxSize>>20)
 	errTooMany   = fmt.Errorf("%w: too many packages, findings or other entries", ErrInvalid)
+	errLongKeys  = fmt.Errorf("%w: the names of its fields are too long", ErrInvalid)
 	errNoID      = fmt.Errorf("%w: a vulnerability has no ID", ErrInvalid)
 	errFieldType = fmt.Errorf("%w: a field has the wrong type", ErrInvalid)
 )
