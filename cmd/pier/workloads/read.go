@@ -19,6 +19,8 @@ const (
 	maxName = 600
 	// maxDepth limits how deeply JSON objects and arrays may be nested.
 	maxDepth = 200
+	// maxKey limits the length in bytes of a JSON key, because the decoder keeps one for each level of nesting.
+	maxKey = 64 << 10
 	// maxToken limits the size in bytes of one JSON token. Kubernetes doesn't store objects larger than this.
 	maxToken = 4 << 20
 )
@@ -243,10 +245,9 @@ func (j *jsonReader) readElements(isObject bool, parentKey string, depth int) er
 
 		key := ""
 		if isObject {
-			// Every level of nesting keeps its key in memory, so drop keys that are too long to be of interest.
 			key, _ = token.(string)
-			if len(key) > maxName {
-				key = ""
+			if len(key) > maxKey {
+				return fmt.Errorf("a JSON key has more than %d bytes", maxKey)
 			}
 
 			token, err = j.readToken()

@@ -73,6 +73,7 @@ func TestWrongListsAreRefused(t *testing.T) {
 		"apiVersion: v1\nitems:\n- image: r.lan/app:1":                "YAML",
 		strings.Repeat("[", 1000):                                     "nested",
 		`{"a":"` + strings.Repeat("x", 2*maxToken) + `"}`:             "a JSON value has more than",
+		`{"` + strings.Repeat("x", maxKey+1) + `":1}`:                 "a JSON key has more than",
 		strings.Repeat("x", 1<<20):                                    "too long",
 		many.String():                                                 "more than 100000 images",
 	} {
