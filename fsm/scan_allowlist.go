@@ -18,7 +18,8 @@ type AllowlistEntry struct {
 	Expires    time.Time
 }
 
-// documentName begins with the namespace, so that the entries of a team are adjacent.
+// documentName begins with the namespace, so that the entries of a team are adjacent. IDs are ASCII, so the
+// name doesn't depend on the Unicode tables of a Go version.
 func (e AllowlistEntry) documentName() string {
 	return string(e.Namespace) + "/ " + e.Pattern + " " + strings.ToUpper(e.ID)
 }

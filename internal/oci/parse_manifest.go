@@ -191,7 +191,7 @@ func decodeFields(mediaType string, body []byte) (manifestFields, error) {
 	}
 
 	if known && isTypeErr {
-		return fields, InvalidManifest("%s", typeErr)
+		return fields, InvalidManifest("the field %.80q can't be a JSON %.80s", typeErr.Field, typeErr.Value)
 	}
 
 	return fields, nil

@@ -192,3 +192,11 @@ func TestManifestParsingUsesBoundedMemory(t *testing.T) {
 		t.Errorf("%d MiB were allocated for a manifest of an unknown type, want at most 400", made)
 	}
 }
+
+func TestWrongTypeIsReportedWithoutControlCharacters(t *testing.T) {
+	_, err := ParseManifest(TypeOCIManifest, []byte(`{"annotations":{"a\n\u001b":1}}`))
+
+	if want := `the field "annotations.a\n\x1b" can't be a JSON number`; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("ParseManifest = %q, want an error with %q", err, want)
+	}
+}
