@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: pier
     app.kubernetes.io/name: pier
-    app.kubernetes.io/version: v0.6.0
+    app.kubernetes.io/version: v1.0.0-rc.1
 spec:
   maxUnavailable: 1
   selector:
@@ -22,7 +22,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: pier
     app.kubernetes.io/name: pier
-    app.kubernetes.io/version: v0.6.0
+    app.kubernetes.io/version: v1.0.0-rc.1
 data:
   pier.yaml: |
     admin-password-file: /secret/admin-password
@@ -41,7 +41,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: pier
     app.kubernetes.io/name: pier
-    app.kubernetes.io/version: v0.6.0
+    app.kubernetes.io/version: v1.0.0-rc.1
 spec:
   type: "ClusterIP"
   selector:
@@ -59,7 +59,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: pier
     app.kubernetes.io/name: pier
-    app.kubernetes.io/version: v0.6.0
+    app.kubernetes.io/version: v1.0.0-rc.1
 spec:
   clusterIP: None
   # The nodes must find each other before they are ready.
@@ -76,7 +76,7 @@ metadata:
   labels:
     app.kubernetes.io/instance: pier
     app.kubernetes.io/name: pier
-    app.kubernetes.io/version: v0.6.0
+    app.kubernetes.io/version: v1.0.0-rc.1
 spec:
   serviceName: pier-nodes
   replicas: 3
