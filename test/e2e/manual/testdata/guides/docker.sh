@@ -39,7 +39,7 @@ use_docker_of_b
 keys "$(cat /etc/pier/admin.password)"
 #> before sudo install -d
 unset DOCKER_HOST
-#> before docker rm -f pier
+#> before docker rm -f restore
 # The volume is lost, and the container is created again on an empty one.
 docker rm -f pier
 docker volume rm pier
@@ -52,7 +52,7 @@ eval "$(sed -n 's/^\$ \(docker run .* backup create .*\)/\1/p' "$PAGE")"
 #> after docker run --name restore
 # The reader stops at the warning, and starts again with its flag. The page then continues with the fourth command.
 at=$(docker logs restore 2>&1 | grep -oP 'the newest backup is empty.* \K--at \S+')
-eval "$(sed -n '/^docker rm -f pier/,/^docker run/p' "$PAGE") $at"
+eval "$(sed -n '/^docker rm -f restore/,/^docker run/p' "$PAGE") $at"
 #> before docker pull registry.lan
 start_registry
 is_closed

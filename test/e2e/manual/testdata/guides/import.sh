@@ -18,6 +18,7 @@ skopeo copy docker-archive:app.tar oci:layout:2
 engine
 image alpine:3 | docker load
 #> before pier robot add
+user admin
 openssl rand -hex 32 >quay-token.txt
 #> before pier upstream add
 REGISTRY=old.lan push team/old:1
