@@ -196,7 +196,8 @@ func TestManifestParsingUsesBoundedMemory(t *testing.T) {
 func TestWrongTypeIsReportedWithoutControlCharacters(t *testing.T) {
 	_, err := ParseManifest(TypeOCIManifest, []byte(`{"annotations":{"a\n\u001b":1}}`))
 
-	if want := `the field "annotations.a\n\x1b" can't be a JSON number`; err == nil || !strings.Contains(err.Error(), want) {
+	const want = `the field "annotations.a\n\x1b" can't be a JSON number`
+	if err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("ParseManifest = %q, want an error with %q", err, want)
 	}
 }
