@@ -129,7 +129,7 @@ func TestErrorsStandAtTheirFields(t *testing.T) {
 
 		for _, form := range mistakesInForms {
 			for mistake := range strings.SplitSeq(form.mistakes, " ") {
-				for _, language := range []string{"en", "ko"} {
+				for _, language := range tier.Pick([]string{"en"}, []string{"en", "ko"}) {
 					page := form.send(f, mistake, "Cookie: "+sessions[form.user], "Accept-Language: "+language)
 					field, _, _ := strings.Cut(mistake, "=")
 

@@ -501,6 +501,8 @@ func TestOneVulnerabilityInManyImagesSendsFewChatMessages(t *testing.T) {
 }
 
 func TestNewsInEveryImageDoesNotFloodAChatEither(t *testing.T) {
+	tier.Full(t)
+
 	testFindings(t, 1, func(t *testing.T, s findingsSite) {
 		chat := s.subscribe("chat", inFormat("slack"))
 

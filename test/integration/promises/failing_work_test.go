@@ -103,6 +103,8 @@ func TestOneBrokenImageIsNoOutage(t *testing.T) {
 }
 
 func TestNodeThatKeepsCrashingIsAProblem(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
 		x := c.Follower()

@@ -15,6 +15,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
+	"pier/test/kit/tier"
 )
 
 // lateChange is a change that a client abandons and repeats elsewhere, before it makes a newer one.
@@ -144,6 +145,11 @@ func TestRequestThatWaitsOutACutUndoesNothing(t *testing.T) {
 	for name, giveUp := range giveUp {
 		for _, role := range []string{"leader", "follower"} {
 			bubble.Run(t, role+"/"+name, func(t *testing.T) {
+				// A client that vanishes is the harder case, because its node gets no sign of that.
+				if name == "closed" {
+					tier.Full(t)
+				}
+
 				c := harness.Start(t, 3)
 				credentials, changes := prepareLateChanges(c)
 				c.Quiesce()

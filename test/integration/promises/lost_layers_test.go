@@ -18,6 +18,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // deleteReplicas deletes a blob's file on the given nodes, once each of them has it.
@@ -92,6 +93,8 @@ func TestIndexWaitsForTheReplicasOfItsPlatforms(t *testing.T) {
 // The node that took the platforms has just counted their replicas. Any other node needs one more round trip. The times
 // are on the fake clock, so they count round trips.
 func TestIndexReusesTheConfirmationsOfItsPlatforms(t *testing.T) {
+	tier.Full(t)
+
 	bubble.Test(t, func(t *testing.T) {
 		const roundTrip = 50 * time.Millisecond
 

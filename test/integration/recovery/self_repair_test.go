@@ -81,7 +81,7 @@ func TestMemberHealsEveryDamagedFile(t *testing.T) {
 // Raft panics if the state doesn't tell it where to continue a truncated log. A node that starts alone with such a
 // state must refuse to, and repair itself once its peers are back.
 func TestStateWithoutItsPositionIsRepaired(t *testing.T) {
-	for _, key := range []string{"configuration", "applied"} {
+	for _, key := range tier.Pick([]string{"applied"}, []string{"applied", "configuration"}) {
 		bubble.Run(t, key, func(t *testing.T) {
 			c := harness.StartWith(t, 3, harness.Options{TrailingLogs: harness.ShortLog})
 			img := harness.NewImage("app", "first", 100)
