@@ -48,7 +48,7 @@ spec:
     - name: pier
       image: %q
       imagePullPolicy: IfNotPresent
-      args: [ca, install, %q, --fingerprint, %q]
+      args: [setup, %q, --fingerprint, %q]
       volumeMounts: [{name: containerd, mountPath: /etc/containerd}, {name: pier, mountPath: /etc/pier}]
   volumes:
     - {name: containerd, hostPath: {path: /etc/containerd}}
