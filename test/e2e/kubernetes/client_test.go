@@ -7,10 +7,13 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -32,7 +35,11 @@ type client struct {
 func (r *release) connect() *client {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(r.pier("pier-0", "cluster ca")))
-	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+	transport := &http.Transport{
+		DialContext:       dialFromNewPort,
+		TLSClientConfig:   &tls.Config{RootCAs: roots},
+		DisableKeepAlives: true,
+	}
 
 	c := &client{t: r.t, address: net.JoinHostPort(r.host, r.get("service/pier", ".spec.ports[0].nodePort"))}
 	c.Client = ociclient.Client{
@@ -43,6 +50,29 @@ func (r *release) connect() *client {
 
 	c.awaitService()
 	return c
+}
+
+// firstSourcePort leaves about 55,000 ports for the connections of all tests, which need a fraction of them.
+const firstSourcePort = 10_000
+
+// usedSourcePorts counts the ports that dialFromNewPort has tried.
+var usedSourcePorts atomic.Int32
+
+// dialFromNewPort opens a connection from a port that no test has used before.
+//
+// Linux sometimes tracks a connection for five minutes after its reset, and kube-proxy 1.37 leaves such an entry behind
+// when the pod is deleted (kubernetes/kubernetes issue 101607). A new connection from the same port then goes to the
+// deleted pod, and hangs. Dialing again would also hide a Service that really sends clients to a stopped pod.
+func dialFromNewPort(ctx context.Context, network, address string) (net.Conn, error) {
+	for {
+		port := firstSourcePort + int(usedSourcePorts.Add(1))
+		dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}}
+
+		conn, err := dialer.DialContext(ctx, network, address)
+		if !errors.Is(err, syscall.EADDRINUSE) {
+			return conn, err
+		}
+	}
 }
 
 // awaitService waits until the registry answers through its Service. kube-proxy starts routing to the first ready pod a
