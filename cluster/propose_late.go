@@ -30,6 +30,7 @@ const (
 	headerTicket = "Pier-Ticket"
 )
 
+// errOutOfContact means that a node can't tell yet whether a change is still wanted, so a later attempt may succeed.
 var errOutOfContact = errors.New("this node has lost contact with the leader")
 
 // contact remembers when this node was last paused, cut off or without a leader. The prober updates it regularly, so a
@@ -70,8 +71,8 @@ type unwantedError struct{ error }
 
 func (e unwantedError) Unwrap() error { return e.error }
 
-// confirm returns an unwantedError unless the change to which ctx belongs is still wanted. During a gap, it can't tell,
-// and returns errOutOfContact.
+// confirm returns an unwantedError unless the change to which ctx belongs is still wanted. It returns errOutOfContact
+// if either this node or a node that has passed on the request is in a gap.
 func (n *node) confirm(ctx context.Context) error {
 	if !late.HasChecks(ctx) {
 		return nil
@@ -82,10 +83,11 @@ func (n *node) confirm(ctx context.Context) error {
 		return errOutOfContact
 	}
 
-	if err := late.Confirm(ctx, gap); err != nil {
-		return unwantedError{err}
+	err := late.Confirm(ctx, gap)
+	if err == nil || errors.Is(err, errOutOfContact) {
+		return err
 	}
-	return nil
+	return unwantedError{err}
 }
 
 // confirmIfLate runs on the leader, for a change that was last confirmed when the log ended at the index seen. It
@@ -184,6 +186,10 @@ func (n *node) acceptTickets(next http.Handler) http.Handler {
 			}
 			if errors.Is(err, late.ErrAbandoned) {
 				return late.ErrAbandoned
+			}
+			if errors.Is(err, errOutOfContact) {
+				const reason = "the node that passed on the request has lost contact with the leader; try again"
+				return &model.UnavailableError{Reason: reason, Err: errOutOfContact}
 			}
 
 			reason := fmt.Sprintf("the node that passed on the request didn't confirm it (%v); try again", err)

@@ -51,6 +51,7 @@ var sharedErrors = []error{
 	ErrDeparting,
 	errStateDamaged,
 	late.ErrAbandoned,
+	errOutOfContact,
 }
 
 // remoteError is the form in which an error is sent from one node to another.

@@ -1,7 +1,9 @@
 package promises
 
 import (
+	"bytes"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -9,6 +11,8 @@ import (
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/image"
+	"pier/test/kit/tier"
 )
 
 // For seven seconds, no node reaches another, so none can be elected. Clients still reach all nodes. Each kind of
@@ -54,6 +58,45 @@ func TestLongElectionFailsNoPush(t *testing.T) {
 		time.Sleep(election)
 		c.Net.Heal()
 		clients.Wait()
+	})
+}
+
+// The nodes learn of a new leader one after another. An upload's owner may therefore be ready to commit while the node
+// that relays the client's request can't confirm it yet. The cuts in this test make that moment last.
+func TestRelayedUploadWaitsUntilBothNodesHaveALeader(t *testing.T) {
+	tier.Full(t)
+
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 5)
+		followers := c.Others(c.Leader())
+		owner, relay := followers[0], followers[1]
+		cutFromMajority := func(x *harness.Node) {
+			for _, y := range c.Nodes {
+				if y != owner && y != relay {
+					c.Net.Cut(x.Name, y.Name)
+				}
+			}
+		}
+
+		location, err := owner.StartUpload("team/app")
+		c.Must(err)
+		location.Host = strings.TrimPrefix(relay.URL(), "http://")
+
+		layer := image.RandomLayer(100)
+		finished := make(chan error, 1)
+		cutFromMajority(owner)
+		cutFromMajority(relay)
+		go func() { finished <- relay.FinishUpload(location, layer.Digest, bytes.NewReader(layer.Body)) }()
+		time.Sleep(3 * time.Second)
+
+		c.Net.Heal()
+		cutFromMajority(relay)
+		time.Sleep(3 * time.Second)
+
+		c.Net.Heal()
+		if err := <-finished; err != nil {
+			t.Errorf("an upload whose relay finds the leader after its owner = %v, want success", err)
+		}
 	})
 }
 
