@@ -388,7 +388,7 @@ $(eval $(call tool,actionlint,github.com/rhysd/actionlint/cmd/actionlint,v1.7.12
 $(eval $(call tool,gremlins,github.com/go-gremlins/gremlins/cmd/gremlins,v0.6.0,$(INSTALL_QUICKLY)))
 $(eval $(call tool,indexdb,golang.org/x/vulndb/cmd/indexdb,v0.0.0-20261105234957-e22db6528018,$(INSTALL)))
 $(eval $(call tool,govulncheck,golang.org/x/vuln/cmd/govulncheck,v1.11.0,$(INSTALL_FOR_RELEASE),-$(RELEASE_GO)))
-$(eval $(call tool,nfpm,github.com/goreleaser/nfpm/v2/cmd/nfpm,v2.49.2,$(INSTALL_FOR_RELEASE),-$(RELEASE_GO)))
+$(eval $(call tool,nfpm,github.com/goreleaser/nfpm/v2/cmd/nfpm,v2.49.1,$(INSTALL_FOR_RELEASE),-$(RELEASE_GO)))
 $(eval $(call tool,cyclonedx-gomod,github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod,v1.10.0,$(INSTALL_FOR_RELEASE),-$(RELEASE_GO)))
 $(eval $(call tool,registry,github.com/distribution/distribution/v3/cmd/registry,v3.1.3,$(INSTALL)))
 $(eval $(call tool,crane,github.com/google/go-containerregistry/cmd/crane,v0.22.1,$(INSTALL_QUICKLY)))
