@@ -72,7 +72,7 @@ type unwantedError struct{ error }
 func (e unwantedError) Unwrap() error { return e.error }
 
 // confirm returns an unwantedError unless the change to which ctx belongs is still wanted. It returns errOutOfContact
-// if either this node or a node that has passed on the request is in a gap.
+// if this node is in a gap, or if a node that has passed on the request is in a gap or doesn't answer.
 func (n *node) confirm(ctx context.Context) error {
 	if !late.HasChecks(ctx) {
 		return nil
@@ -187,13 +187,16 @@ func (n *node) acceptTickets(next http.Handler) http.Handler {
 			if errors.Is(err, late.ErrAbandoned) {
 				return late.ErrAbandoned
 			}
-			if errors.Is(err, errOutOfContact) {
-				const reason = "the node that passed on the request has lost contact with the leader; try again"
-				return &model.UnavailableError{Reason: reason, Err: errOutOfContact}
-			}
 
 			reason := fmt.Sprintf("the node that passed on the request didn't confirm it (%v); try again", err)
-			return &model.UnavailableError{Reason: reason}
+			unconfirmed := &model.UnavailableError{Reason: reason}
+
+			// Only a refusal is final. A sender that is silent or in a gap may still confirm a later attempt.
+			_, hasAnswered := errors.AsType[*remoteError](err)
+			if !hasAnswered || errors.Is(err, errOutOfContact) {
+				unconfirmed.Err = errOutOfContact
+			}
+			return unconfirmed
 		}
 
 		next.ServeHTTP(w, r.WithContext(late.WithCheck(r.Context(), time.Now(), askSender)))

@@ -3,6 +3,7 @@ package promises
 import (
 	"bytes"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -97,6 +98,32 @@ func TestRelayedUploadWaitsUntilBothNodesHaveALeader(t *testing.T) {
 		if err := <-finished; err != nil {
 			t.Errorf("an upload whose relay finds the leader after its owner = %v, want success", err)
 		}
+	})
+}
+
+// A node with a full disk relays manifests, and their receiver asks it whether the client is still waiting.
+func TestRelayedManifestOutlastsAnUnansweredConfirmation(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c, img := harness.StartWithImage(t, 3)
+		relay := c.Follower()
+		relay.Disk.Fill(0)
+		defer relay.Disk.Free()
+		time.Sleep(5 * time.Second)
+
+		for _, x := range c.Others(relay) {
+			c.Net.Refuse(x.Name, relay.Name)
+		}
+		time.AfterFunc(300*time.Millisecond, c.Net.Heal)
+
+		img.Tag = "relayed"
+		if err := relay.PushManifests(img); err != nil {
+			t.Errorf("a push while its relay can't be reached for a moment = %v, want success", err)
+		}
+
+		c.Eventually("another node has logged the relayed manifest", func() bool {
+			hasLogged := func(x *harness.Node) bool { return x.Logged("manifests/relayed") > 0 }
+			return slices.ContainsFunc(c.Others(relay), hasLogged)
+		})
 	})
 }
 
