@@ -25,7 +25,8 @@ var (
 
 // foreignNames look like files or Go names on the contributors' pages, but aren't part of this commit.
 var foreignNames = []string{
-	".build/screenshots", ".build/site", "origin/main", "t.Skip", "testing/synctest", "time.Sleep",
+	".build/screenshots", ".build/site", "origin/main", "testing/synctest", "time.Sleep",
+	"t.Skip",        // This skips no test. CONTRIBUTING.md names the call in order to forbid it.
 	"TestDurations", // The walk-through in CONTRIBUTING.md starts from an old commit.
 }
 
