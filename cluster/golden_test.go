@@ -5,6 +5,7 @@ import (
 
 	"pier/cluster/health"
 	"pier/cluster/rotation"
+	"pier/internal/late"
 	"pier/internal/model"
 	"pier/test/kit/golden"
 )
@@ -39,7 +40,8 @@ func TestReleasedErrorNumbers(t *testing.T) {
 	released := map[int]error{
 		1: errNotLeader, 2: errRemoved, 3: ErrNotMember, 4: ErrOutdatedDisk, 5: health.ErrWouldLoseQuorum,
 		6: health.ErrLastReplica, 7: ErrCantLead, 8: ErrNodeUnknown, 9: rotation.ErrRotating, 10: rotation.ErrNotReady,
-		11: ErrTokenInvalid, 12: ErrTokenExpired, 13: ErrTokenUsed, 14: ErrCopied,
+		11: ErrTokenInvalid, 12: ErrTokenExpired, 13: ErrTokenUsed, 14: ErrCopied, 15: health.ErrWouldStopPushes,
+		16: ErrBadSetting, 17: ErrDeparting, 18: errStateDamaged, 19: late.ErrAbandoned, 20: errOutOfContact,
 	}
 
 	for want, err := range released {
