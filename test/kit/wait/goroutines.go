@@ -1,6 +1,9 @@
 package wait
 
 import (
+	"flag"
+	"os"
+	"runtime/debug"
 	"testing"
 	"time"
 
@@ -12,7 +15,17 @@ import (
 // Goroutines get 30 seconds to exit, because on shutdown memberlist v0.6.0 doesn't wait for its last probe, and
 // net/http doesn't wait for pending dials and closing connections.
 func Main(m *testing.M, ignore ...goleak.Option) {
+	collectLessOften()
 	goleak.VerifyTestMain(settling{m, ignore}, ignore...)
+}
+
+// collectLessOften lets the heap triple between garbage collections, unless GOGC is set or benchmarks run. Nodes inside
+// a test lack the ballast of the real binary, so their small heaps would be collected many times a second.
+func collectLessOften() {
+	flag.Parse()
+	if os.Getenv("GOGC") == "" && flag.Lookup("test.bench").Value.String() == "" {
+		debug.SetGCPercent(200)
+	}
 }
 
 // settling wraps testing.M so that Run also waits for the remaining goroutines to exit.
