@@ -27,6 +27,12 @@ const (
 // settle ends all faults, and waits until the cluster has fully recovered. It returns false if the cluster doesn't
 // recover, which makes further checks pointless.
 func (w *workload) settle() bool {
+	// A power cut may destroy all copies of a layer that was just cached, and only the upstream can replace it.
+	if w.cache != nil {
+		resume := w.cache.steady()
+		defer resume()
+	}
+
 	if err := w.cluster.heal(); err != nil {
 		report("heal the network: %v", err)
 	}

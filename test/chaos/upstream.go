@@ -32,7 +32,7 @@ type cache struct {
 	w        *workload
 	registry upstream.Registry
 	stop     func()
-	// change is held during cache.check, so that cache.run can't move tags or start an outage.
+	// change is held by cache.steady, so that cache.run can't move tags or start an outage.
 	change sync.Mutex
 
 	mu sync.Mutex
@@ -127,6 +127,13 @@ func (c *cache) run(ctx context.Context) {
 	}
 }
 
+// steady ends the upstream's outage, and keeps it from failing or moving tags until resume is called.
+func (c *cache) steady() (resume func()) {
+	c.change.Lock()
+	c.registry.Fail(nil)
+	return c.change.Unlock
+}
+
 // pull pulls a tag through a node, and returns its image, or nil if any request fails. Whatever faults are active, the
 // node must never serve wrong bytes, pass on the upstream's 429, or forget a tag that is already cached.
 func (c *cache) pull(x *node, tag int) *trackedImage {
@@ -187,10 +194,9 @@ func (c *cache) pullBlob(x *node, repo string, d digest.Digest) bool {
 // upstream down, and verifies that every node still serves what this and earlier checks have pulled. The cluster must
 // be healthy, and no clients may be running.
 func (c *cache) check() {
-	c.change.Lock()
-	defer c.change.Unlock()
+	resume := c.steady()
+	defer resume()
 
-	c.registry.Fail(nil)
 	deadline := time.Now().Add(maxBackoff + requestTimeout)
 	for tag := range cachedTags {
 		img := c.pullNewest(tag, deadline)
