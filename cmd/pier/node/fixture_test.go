@@ -25,6 +25,15 @@ func startNode(t *testing.T, edit func(*config.Config)) *Node {
 func startNodeOn(t *testing.T, network transport.Network, edit func(*config.Config)) *Node {
 	t.Helper()
 
+	n := newNodeOn(t, network, edit)
+	runUntilReady(t, n)
+	return n
+}
+
+// newNodeOn is like startNodeOn, but doesn't run the node, so that a test can still change it.
+func newNodeOn(t *testing.T, network transport.Network, edit func(*config.Config)) *Node {
+	t.Helper()
+
 	cfg := config.Default()
 	cfg.DataDir = filepath.Join(t.TempDir(), "data")
 	cfg.Listen = "127.0.0.1:0"
@@ -35,6 +44,12 @@ func startNodeOn(t *testing.T, network transport.Network, edit func(*config.Conf
 	if err != nil {
 		t.Fatal(err)
 	}
+	return n
+}
+
+// runUntilReady runs a node until the test ends, and returns when the node is ready.
+func runUntilReady(t *testing.T, n *Node) {
+	t.Helper()
 
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -52,8 +67,6 @@ func startNodeOn(t *testing.T, network transport.Network, edit func(*config.Conf
 		done <- nil // The cleanup function still waits for a result.
 		t.Fatalf("the node stopped before it was ready: %v", err)
 	}
-
-	return n
 }
 
 // controlOf returns an admin API client that connects to the node's control socket.

@@ -19,6 +19,7 @@ import (
 	"pier/cmd/pier/datadir"
 	"pier/test/kit/bubble"
 	"pier/test/kit/diff"
+	"pier/test/kit/faultnet"
 )
 
 // A node's report of its virtual IP address must survive JSON encoding. Without --virtual-ip the report must be empty
@@ -133,8 +134,9 @@ func TestReadyNodeReplacesTheMarksThatKeepalivedTakes(t *testing.T) {
 
 func TestHolderOfTheVirtualIPPassesItsProbesUntilAQuietMoment(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := startNode(t, func(*config.Config) {})
+		n := newNodeOn(t, faultnet.New().Of("node"), func(*config.Config) {})
 		n.cfg.VirtualIP = "127.0.0.1" // Every machine holds this address, although the settings refuse it.
+		runUntilReady(t, n)
 
 		handler := n.parts.api.Control()
 		openUpload := func() {
