@@ -404,4 +404,4 @@ $(eval $(call tool,buildctl,./cmd/buildctl,v0.35.1,$(INSTALL_QUICKLY),,github.co
 $(eval $(call tool,containerd2/containerd,github.com/containerd/containerd/v2/cmd/containerd,v2.4.2,$(INSTALL_QUICKLY)))
 $(eval $(call tool,containerd2/ctr,github.com/containerd/containerd/v2/cmd/ctr,v2.4.2,$(INSTALL_QUICKLY)))
 $(eval $(call tool,grype,github.com/anchore/grype/cmd/grype,v0.121.3,$(INSTALL)))
-$(eval $(call tool,trivy,github.com/aquasecurity/trivy/cmd/trivy,v0.74.0,GOEXPERIMENT=jsonv2 $(INSTALL)))
+$(eval $(call tool,trivy,github.com/aquasecurity/trivy/cmd/trivy,v0.76.1,$(INSTALL)))

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 )
 
-// This file holds the command lines of Grype 0.121 and Trivy 0.74. Their reports are requested in their own JSON, which
+// This file holds the command lines of Grype 0.121 and Trivy 0.76. Their reports are requested in their own JSON, which
 // is the only format that has all severities, aliases and fixed versions.
 
 func grypeLayout(ctx context.Context, j job) ([]byte, error) {
