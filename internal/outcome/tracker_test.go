@@ -200,3 +200,22 @@ func BenchmarkSuccessfulRequest(b *testing.B) {
 		}
 	})
 }
+
+func TestForgetDropsOnlyTheFailureOfOneKindOfWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var tracker Tracker
+		for range 3 {
+			time.Sleep(time.Minute)
+			tracker.Request(LayerPulls, Subject{}, errBroken)
+			tracker.Job(Replication, errBroken)
+		}
+		if got := tracker.Failures(); len(got) != 2 {
+			t.Fatalf("failures = %v, want two", got)
+		}
+
+		tracker.Forget(Replication)
+		if got := tracker.Failures(); len(got) != 1 || got[0].Work != LayerPulls {
+			t.Errorf("failures after replication was forgotten = %v, want only that of layer pulls", got)
+		}
+	})
+}
