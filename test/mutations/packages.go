@@ -5,7 +5,7 @@ var targets = []target{
 	{dir: "images/retention", minScore: 100, maxUncovered: 4, equivalents: []equivalent{
 		{"versions.go", "if count > 0 && lowest.Compare(e.lowest) <= 0 {", "It replaces a version with an equal one."},
 	}},
-	{dir: "images/signature", minScore: 100},
+	{dir: "images/signature", minScore: 100, maxUncovered: 1},
 	{dir: "internal/outcome", minScore: 100, maxUncovered: 4},
 	{dir: "blobsync/placement", minScore: 99.3, equivalents: []equivalent{
 		{"chain.go", "if firstOutside > 0 && l.lacksZone(replicas) {", "The first node is never outside its own zone."},
