@@ -10,7 +10,8 @@ import (
 	"go.uber.org/goleak"
 )
 
-// Main runs the tests of a package, and fails if they leak a goroutine. Call it from TestMain.
+// Main runs the tests of a package, and fails if they leak a goroutine. It also makes the garbage collector run less
+// often. Call it from TestMain.
 //
 // Goroutines get 30 seconds to exit, because on shutdown memberlist v0.6.0 doesn't wait for its last probe, and
 // net/http doesn't wait for pending dials and closing connections.
