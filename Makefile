@@ -91,9 +91,10 @@ clean: ## remove the build results and the installed tools
 
 ##@ Longer checks
 
+# The largest package needs about 20 minutes of CPU time, so on two cores it meets the limit only if it runs alone.
 .PHONY: test-long
 test-long: ## run the full tier with still more repetitions, on a real disk
-	LONG_TESTS=1 $(GO_TEST) -timeout 15m ./...
+	LONG_TESTS=1 $(GO_TEST) -p 1 -timeout 15m ./...
 
 .PHONY: test-dashboard
 test-dashboard: ## check that the Grafana dashboard is up to date; ARGS=-update regenerates it
