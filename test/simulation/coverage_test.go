@@ -20,6 +20,7 @@ const (
 	upgradeFinalized  = "an upgrade is finalized"
 	untaggedFinalized = "an upgrade is finalized between changes of untagged images"
 	ruleExpires       = "the keep-untagged rule lets an image go"
+	pullExtendsRule   = "a collection meets an untagged image that only a pull keeps"
 	keptForever       = "an untagged image is kept forever"
 	partitionHolds    = "a partitioned node has no quorum despite detours"
 	uploadTailed      = "a node copies an upload while it arrives"
@@ -40,6 +41,7 @@ var rareBranches = []rareBranch{
 	{name: upgradeFinalized},
 	{name: untaggedFinalized},
 	{name: ruleExpires},
+	{name: pullExtendsRule},
 	{name: keptForever},
 	{name: partitionHolds},
 	{"a detour leads through a third node", "taking a detour through"},

@@ -72,8 +72,8 @@ func keepUntaggedImages(s *simulation) bool {
 	s.pushUntracked(m.name, "anchor")
 
 	actions := []func(){
-		m.pushToTag, m.pushToTag, m.pushToTag, m.pushByDigest, m.addTag, m.deleteTag, m.pullImage, m.changeRule,
-		m.changeRule, m.wait, m.wait, m.collectNow, m.disturb,
+		m.pushToTag, m.pushToTag, m.pushToTag, m.pushByDigest, m.addTag, m.deleteTag, m.pullImage, m.pullHalfway,
+		m.changeRule, m.changeRule, m.wait, m.wait, m.collectNow, m.disturb,
 	}
 	for range 14 {
 		pick(s, actions)()
@@ -181,8 +181,35 @@ func (m *untaggedModel) pullImage() {
 	if len(candidates) == 0 {
 		return
 	}
-	img := pick(m.simulation, candidates)
+	m.pullByDigest(pick(m.simulation, candidates))
+}
 
+// pullHalfway pulls an untagged image halfway through a short rule, and collects garbage when only that pull still
+// keeps the image. The other actions hardly ever fall into this order by chance.
+func (m *untaggedModel) pullHalfway() {
+	const rule = 10
+	if !m.isFinalized() {
+		return
+	}
+
+	m.setRule(rule)
+	m.pushByDigest()
+	img := m.images[len(m.images)-1]
+
+	m.skipHours(rule/2 + 1)
+	m.check()
+	if !slices.Contains(m.safeImages(), img) {
+		return // The rule doesn't cover a build cache.
+	}
+	m.pullByDigest(img)
+
+	m.skipHours(rule/2 + 1)
+	m.check()
+	m.collectNow()
+	m.recordCoverage(pullExtendsRule)
+}
+
+func (m *untaggedModel) pullByDigest(img *modelImage) {
 	when := m.during(func() {
 		m.must("pull a kept image", m.anyNode().patient.PullDigests(img.image))
 		m.sleep(12 * minute) // Nodes report their pulls every ten minutes.
