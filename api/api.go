@@ -27,6 +27,7 @@ import (
 	"pier/internal/disk"
 	"pier/internal/limits"
 	"pier/internal/logqueue"
+	"pier/internal/model"
 )
 
 // maxNodeID is the maximum length of a node's ID, which becomes part of the URLs of uploads.
@@ -69,6 +70,8 @@ type Config struct {
 	// Ready returns an error unless this node can serve pulls. If push is true, the node must be able to accept pushes
 	// too.
 	Ready func(push bool) error
+	// CheckLease returns nil if this node may answer clients from its own state; see cluster.Cluster.CheckLease.
+	CheckLease func() error
 	// CaughtUp returns nil once this node lets a rolling restart move on. Until then, the error says what the node is
 	// waiting for.
 	CaughtUp func() error
@@ -84,6 +87,7 @@ type API struct {
 	access   *httpguard.Control
 	registry *registry.Registry
 	state    *fsm.State
+	lease    leaseWaiter
 	admin    *admin.Admin
 	metrics  *metrics
 	pools    *request.Pools
@@ -133,6 +137,7 @@ func New(
 	a := &API{
 		cfg:       cfg,
 		state:     state,
+		lease:     imgs.Log,
 		access:    control,
 		metrics:   newMetrics(cfg, imgs.Signatures, cluster.Status),
 		registry:  registry.New(cfg.Node, state, imgs, m, cfg.Bucket, control, cfg.Resources),
@@ -176,7 +181,6 @@ func New(
 		Images:   imgs,
 		Overview: cfg.Overview,
 		Status:   cluster.Status,
-		Ready:    a.checkIntact,
 	}
 
 	var err error
@@ -193,10 +197,10 @@ func (a *API) Handler() http.Handler { return a.router(false) }
 func (a *API) Control() http.Handler { return a.router(true) }
 
 // Peer returns the handler for requests from other nodes. Under /relay/, it serves client requests that another node
-// has relayed, for example because this node owns the upload. All other paths serve this node's part of a cluster-wide
-// admin call.
+// has relayed, for example because this node owns the upload. Under /forward/, it serves those that another node
+// couldn't authorize. All other paths serve this node's part of a cluster-wide admin call.
 //
-// Config.MaxInFlight doesn't apply to these requests, because the sending node has already counted them.
+// Config.MaxInFlight applies only to the forwarded requests, because the others have been authorized and counted.
 func (a *API) Peer() http.Handler {
 	tracked := func(next http.Handler) http.Handler {
 		return a.track(false, route(request.RoutePeer, next))
@@ -206,6 +210,7 @@ func (a *API) Peer() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /manifests/{digest}", a.registry.ServeIntactManifest)
 	mux.Handle("/relay/", http.StripPrefix("/relay", tracked(relayed)))
+	mux.Handle(forwardPrefix+"/", a.serveForwarded())
 	mux.Handle("/", tracked(request.Handle(a.admin.Peer)))
 	return mux
 }
@@ -235,11 +240,13 @@ func (a *API) router(operator bool) http.Handler {
 		r.Method(method, "/metrics", route("metrics", a.limitConcurrency(request.Handle(a.getMetrics))))
 	}
 
-	token := route("token", a.require(a.checkReady, a.limitConcurrency(request.Handle(a.access.ServeToken))))
+	token := a.requireLease(refusePlainly, request.Handle(a.access.ServeToken))
+	token = route("token", a.require(a.checkReady, a.limitConcurrency(token)))
 	r.Method(http.MethodGet, httpguard.TokenPath, token)
 	r.Method(http.MethodPost, httpguard.TokenPath, token)
 
-	v2 := a.require(a.checkReady, a.limitConcurrency(request.Handle(a.registry.Serve)))
+	v2 := a.requireLease(a.registry.Refuse, request.Handle(a.registry.Serve))
+	v2 = a.require(a.checkReady, a.limitConcurrency(v2))
 	r.Handle(registry.Prefix, v2)
 	r.Handle(registry.Prefix+"/*", v2)
 
@@ -247,6 +254,7 @@ func (a *API) router(operator bool) http.Handler {
 		r.Use(adminRoute, a.limitConcurrency)
 		if !operator {
 			r.Use(func(next http.Handler) http.Handler { return a.require(a.checkIntact, next) })
+			r.Use(func(next http.Handler) http.Handler { return a.requireLease(refusePlainly, next) })
 		}
 		a.admin.Route(r)
 	})
@@ -255,8 +263,7 @@ func (a *API) router(operator bool) http.Handler {
 	// outside that API.
 	r.NotFound(noEndpoint)
 	if a.ui != nil && !operator {
-		pages := a.limitConcurrency(request.Handle(a.servePage))
-		r.NotFound(pages.ServeHTTP)
+		r.NotFound(a.limitConcurrency(a.pages()).ServeHTTP)
 	}
 	r.MethodNotAllowed(methodNotAllowed(r, v2))
 
@@ -267,12 +274,27 @@ func noEndpoint(w http.ResponseWriter, r *http.Request) {
 	request.Of(w).Fail(r, registry.ErrNoEndpoint)
 }
 
-// servePage offers a request that matches no other route to the web UI.
-func (a *API) servePage(w http.ResponseWriter, r *http.Request) error {
-	if !ui.Handles(r) {
-		return registry.ErrNoEndpoint
-	}
-	return a.ui.Serve(w, r)
+// pages returns the handler that offers the requests that match no other route to the web UI. While this node isn't
+// ready or has no lease, only the assets are served, which the page that says so needs.
+func (a *API) pages() http.Handler {
+	leased := a.requireLease(a.ui.Refuse, http.HandlerFunc(a.ui.Serve))
+
+	return request.Handle(func(w http.ResponseWriter, r *http.Request) error {
+		if !ui.Handles(r) {
+			return registry.ErrNoEndpoint
+		}
+		if ui.IsAsset(r) {
+			a.ui.Serve(w, r)
+			return nil
+		}
+
+		if err := a.checkIntact(); err != nil {
+			return a.ui.Refuse(w, r, &model.UnavailableError{Reason: err.Error(), Err: err})
+		}
+
+		leased.ServeHTTP(w, r)
+		return nil
+	})
 }
 
 // route is middleware that sets the name under which a request appears in the metrics.

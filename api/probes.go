@@ -9,6 +9,7 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/request"
+	"pier/cluster"
 	"pier/fsm"
 	"pier/internal/model"
 )
@@ -117,6 +118,11 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 		catchUpErr := a.cfg.CaughtUp()
 		err = cmp.Or(readyErr, catchUpErr)
 
+		// A node that the others can't connect to may lose its lease, and the operator needs to know why.
+		if errors.Is(catchUpErr, cluster.ErrUndialable) {
+			err = catchUpErr
+		}
+
 		if a.stopping.Load() && !a.isOnlyMember() {
 			err = errStopping
 		}
@@ -139,7 +145,7 @@ func (a *API) readyz(w http.ResponseWriter, r *http.Request) error {
 // Probe returns nil if this node should get clients that pull or, if push is true, clients that push. Otherwise, the
 // error says why it shouldn't. Unlike /readyz, Probe ignores whether the node is drained.
 func (a *API) Probe(push bool) error {
-	err := a.cfg.Ready(push)
+	err := cmp.Or(a.cfg.Ready(push), a.checkServes())
 
 	// A halted node still serves the clients that reach it, but must neither attract more nor let a rollout continue.
 	if halted := a.state.Halted(); halted != nil && a.cfg.HasReadyPeer() {

@@ -103,17 +103,20 @@ func (c *statusCollector) collect(out metricWriter) {
 		c.collectVirtualIP(out, status)
 	}
 
-	tolerated := map[string]int{"push": status.CanFail, "pull": status.PullsCanFail}
+	tolerated := map[string]int{"push": status.CanFail, "pull": status.PullsCanFail, "stale-pull": status.LayersCanFail}
 	if !status.TakesPushes {
 		tolerated["push"] = -1
 	}
-	if status.LacksLayers {
+	if status.LacksLayers || status.RefusesPulls {
 		tolerated["pull"] = -1
+	}
+	if status.LacksLayers {
+		tolerated["stale-pull"] = -1
 	}
 
 	for operation, nodes := range tolerated {
 		out.with("operation", operation).gauge("pier_tolerated_node_failures", float64(nodes),
-			"Nodes that can fail before the operation stops; -1 if it has stopped.")
+			"Nodes that can fail before the operation stops; -1 if it has stopped. A stale-pull needs only its layers.")
 	}
 
 	for _, zone := range status.Zones {

@@ -30,6 +30,7 @@ type Cluster struct {
 
 	forwarder     *forwarder
 	reader        *reader
+	leaseKeeper   *leaseKeeper
 	voteKeeper    *voteKeeper
 	stateComparer *stateComparer
 	bootstrap     *bootstrap
@@ -60,10 +61,13 @@ func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*C
 	}
 
 	c.reader = newReader(n)
+	holders := &leaseHolders{node: n, reads: c.reader, known: make(map[model.NodeID]holder)}
+	c.leaseKeeper = &leaseKeeper{node: n, reads: c.reader, holders: holders}
 	c.voteKeeper = &voteKeeper{node: n, booted: make(chan struct{})}
 	c.membership = &membership{
 		node:       n,
 		reads:      c.reader,
+		holders:    holders,
 		replicas:   replicas,
 		left:       make(chan struct{}),
 		changeLock: make(chan struct{}, 1),
@@ -229,10 +233,12 @@ func (n *node) setUpPeers() error {
 	n.peers.control = newRotatingTransport(newTransport, &n.peers.tickets)
 	n.peers.dedicated = newRotatingTransport(n.peers.newDedicatedTransport, &n.peers.tickets)
 
+	meta := gossip.Meta{Name: n.cfg.Name, API: n.cfg.API, Cluster: n.advertise, ServesStale: n.cfg.ServeStale}
+
 	var err error
 	n.gossip, err = gossip.New(gossip.Config{
 		ID:        n.id,
-		Meta:      gossip.Meta{Name: n.cfg.Name, API: n.cfg.API, Cluster: n.advertise},
+		Meta:      meta,
 		Port:      n.port,
 		Advertise: n.advertise,
 		Keys:      n.cfg.Secrets.GossipKeys(),
@@ -343,6 +349,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	group.Go(func() error { return c.bootstrap.joinGossip(running) })
 	group.Go(func() error { return c.bootstrap.rememberAddresses(running) })
 	group.Go(func() error { return c.voteKeeper.announce(running) })
+	group.Go(func() error { return c.leaseKeeper.run(running) })
 	group.Go(func() error { return c.publishFlags(running) })
 	group.Go(func() error { return c.reconciler.run(running) })
 	group.Go(func() error { return c.prober.run(running) })

@@ -160,6 +160,9 @@ type Config struct {
 	// Cluster.Replication returns the values in effect.
 	ReplicationFlags model.ReplicationOptions
 
+	// ServeStale lets this node answer clients without a lease, from a state that may be outdated.
+	ServeStale bool
+
 	// RaftTimeout is Raft's heartbeat and election timeout. It defaults to one second.
 	RaftTimeout time.Duration
 	// MaxVoters limits the number of voters. It defaults to 7.

@@ -11,6 +11,8 @@
 //
 //   - forwarder (propose.go) sends commands to the leader, as long as they are wanted (propose_late.go).
 //   - reader (readindex.go) brings the local state up to date before a read.
+//   - leaseKeeper (lease.go) renews the node's right to answer clients from its own state.
+//   - leaseHolders (lease_revocation.go) makes a revocation wait for the leases of the other nodes.
 //   - bootstrap (bootstrap.go) forms a cluster or joins one.
 //   - voteKeeper (disk_outdated.go) decides when a restarted node may vote again.
 //   - membership (membership.go) carries out administrative commands, such as drain and remove.
@@ -25,6 +27,7 @@
 //
 //   - A command is acknowledged only after a majority of the voters have it on disk.
 //   - After ReadIndex, the local state contains every command that any node had acknowledged before the call.
+//   - After AwaitRevocations, every node that holds a lease has applied the commands that were acknowledged before.
 //   - A node whose disk may have lost votes or log entries doesn't vote until all other voters have answered it.
 //   - Nodes that bootstrap together form a single cluster, even during a network partition.
 //   - Failures alone never reduce the number of voters.

@@ -23,6 +23,23 @@ var (
 	ErrNotMember = errors.New("this node is not a member of the cluster: it was removed, or has not joined yet")
 )
 
+// ErrUnconfirmed means that a committed change may not hold on the nodes that lack it, because no majority of the
+// voters has confirmed applying it. Such nodes can renew each other's leases.
+var ErrUnconfirmed = errors.New("no majority of the nodes has confirmed the change")
+
+// Unproven returns the error for a read that this node refuses, because it can't prove that its state is current. cause
+// says why, and may be nil if the node just reaches no quorum.
+func Unproven(cause error) error {
+	if cause != nil && !errors.Is(cause, ErrNoQuorum) {
+		reason := cause.Error() + "; the node can't confirm that its tags and permissions are current; " + model.StaleRemedy
+		return &model.UnavailableError{Reason: reason, Err: cause}
+	}
+
+	reason := ErrNoQuorum.Error() + ", so it can't confirm that its tags and permissions are current; " +
+		"check the network between the nodes, and start the nodes that are down; " + model.StaleRemedy
+	return &model.UnavailableError{Reason: reason, Err: ErrNoQuorum}
+}
+
 // These errors report a problem with the node's data directory. All except ErrOutdatedDisk stop the node.
 var (
 	// ErrOutdatedDisk means that the disk may have lost votes or log entries. The node recovers from that by itself.
@@ -106,7 +123,8 @@ func unreachable(address string) error {
 // BehindError means that this node can reach a majority, but hasn't applied all acknowledged commands yet. It matches
 // ErrBehind.
 type BehindError struct {
-	// Leader is the current leader. It is empty if the leader is unknown or is this node.
+	// Leader is the current leader or, if no node can write, a node with a newer state. It is empty if there is no such
+	// node besides this one.
 	Leader model.NodeID
 	// Err is the cause. An error from package disk means that waiting won't help.
 	Err error
@@ -141,4 +159,12 @@ func AsUnavailable(err error) error {
 	default:
 		return err
 	}
+}
+
+// RelayTarget returns the node that can serve a request that has failed here with err, or "" if there is none.
+func RelayTarget(err error) model.NodeID {
+	if behind, ok := errors.AsType[*BehindError](err); ok {
+		return behind.Leader
+	}
+	return ""
 }

@@ -14,6 +14,7 @@ import (
 type membership struct {
 	node       *node
 	reads      *reader
+	holders    *leaseHolders
 	replicas   ReplicaChecker
 	left       chan struct{} // closed when this node has left the cluster
 	leave      sync.Once

@@ -23,7 +23,7 @@ type removeRequest struct {
 	Force bool
 }
 
-// Remove removes a node from the cluster.
+// Remove removes a node from the cluster. The node may answer clients until Cluster.AwaitRemoval has returned.
 //
 // Unless force is true, Remove rejects a removal that would lose the quorum, make pushes fail or lose the last replica
 // of a blob; see health.IsUnsafe. It never removes the last voter (ErrLastVoter). It returns ErrNodeUnknown if the node
@@ -36,6 +36,8 @@ func (m *membership) Remove(ctx context.Context, id model.NodeID, force bool) er
 	if err := m.checkOtherVoter(id); err != nil {
 		return err
 	}
+
+	m.holders.observe() // The removal deletes the node's record, which AwaitRemoval needs.
 
 	d := health.Departure{Nodes: []model.NodeID{id}, Permanent: true, Force: force}
 	return m.withReservation(ctx, d, func() error {

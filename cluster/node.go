@@ -45,6 +45,9 @@ type node struct {
 	prober  prober
 	contact contact
 
+	lease    lease
+	renewals renewals
+
 	handedOver    atomic.Pointer[pastHandover]
 	requestedTerm atomic.Uint64 // the term of the last leader to which this node handed over on an operator's request
 

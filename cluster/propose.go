@@ -38,9 +38,8 @@ type forwarder struct{ node *node }
 func (f *forwarder) register(mux *http.ServeMux) {
 	mux.HandleFunc("POST /cluster/propose", f.servePropose)
 	handle(mux, "wanted", f.node.serveWanted)
-	handle(mux, "applied", func(ctx context.Context, _ model.NodeID, index uint64) (struct{}, error) {
-		return struct{}{}, f.node.state.WaitApplied(ctx, index)
-	})
+	handle(mux, "applied", f.node.serveApplied)
+	handle(mux, "dismiss", f.node.serveDismiss)
 }
 
 // noForwardKey is a context key that disables forwarding: the proposal fails unless this node is the leader.

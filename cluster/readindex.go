@@ -42,10 +42,11 @@ func newReader(n *node) *reader {
 func (r *reader) register(mux *http.ServeMux) {
 	handle(mux, "index", r.serveIndex)
 	handle(mux, "term", r.serveTerm)
+	handle(mux, "standing", r.serveStanding)
 }
 
 // ReadIndex waits until the local state contains every command that any node had acknowledged before the call. Reading
-// the local state afterwards is linearizable. ReadIndex fails with:
+// the local state afterwards is linearizable. A success also renews this node's lease. ReadIndex fails with:
 //
 //   - ErrNoQuorum if no leader is confirmed by a majority within five seconds. ReadIndex fails without waiting if there
 //     has already been no leader for longer than an election takes.
@@ -58,12 +59,17 @@ func (c *Cluster) ReadIndex(ctx context.Context) error {
 }
 
 func (r *reader) readIndex(ctx context.Context) error {
+	defer timing.Track(ctx, timing.CatchUp)()
+	r.node.prober.noteBusy()
+
+	return r.read(ctx)
+}
+
+// read is readIndex for a node that may be idle, and whose probes should stay rare.
+func (r *reader) read(ctx context.Context) error {
 	if err := r.node.state.Halted(); err != nil {
 		return err
 	}
-
-	defer timing.Track(ctx, timing.CatchUp)()
-	r.node.prober.noteBusy()
 
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
@@ -84,15 +90,28 @@ func (r *reader) readIndex(ctx context.Context) error {
 			return r.noQuorum(ctx, r.node.aloneError())
 		}
 
+		began := time.Now()
 		index, readErr := r.reads.wait(ctx)
 		if readErr == nil {
-			return r.catchUp(ctx, index)
+			return r.finishRead(ctx, began, index)
 		}
 
 		if err := wait.Sleep(ctx, minBackoff); err != nil {
 			return r.noQuorum(ctx, fmt.Errorf("%w (%w)", ErrNoQuorum, readErr))
 		}
 	}
+}
+
+// finishRead catches up with the read index that a leader has confirmed, and renews the lease from the time at which
+// the read began.
+func (r *reader) finishRead(ctx context.Context, began time.Time, index uint64) error {
+	err := r.catchUp(ctx, index)
+	if err == nil {
+		r.node.lease.extend(began)
+	}
+
+	r.node.noteQuorum()
+	return err
 }
 
 // catchUp waits until the local state has applied the entry at index. All its errors match ErrBehind.
@@ -264,6 +283,7 @@ func (r *reader) serveIndex(ctx context.Context, from model.NodeID, term uint64)
 	if err := r.node.checkLeading(from); err != nil {
 		return 0, err
 	}
+	r.node.renewals.note(from)
 
 	// With up to three voters, the leader and a calling voter already form a majority, so nobody else has to be asked.
 	voters := votersOf(r.node.raft.Servers())

@@ -216,21 +216,27 @@ func (p *peers) send(ctx context.Context, id model.NodeID, path string, body []b
 // callAddress sends an RPC to whichever node listens at address. A node needs this before it has joined, when it
 // doesn't know the IDs of the other nodes yet.
 func (p *peers) callAddress(ctx context.Context, address, name string, request, response any) error {
+	return p.callAt(ctx, "", address, name, request, response)
+}
+
+// callAt is like callAddress, but fails unless the node at that address has the given ID. An empty ID matches any node.
+func (p *peers) callAt(ctx context.Context, id model.NodeID, address, name string, request, response any) error {
 	path, err := rpcPath(name, request)
 	if err != nil {
 		return err
 	}
 
-	client := newAddressTransport(p.port, address)
+	client := newAddressTransport(p.port, id, address)
 	defer client.CloseIdleConnections()
 
 	return restoreError(rpcClient(client).Call(ctx, "peer", path, nil, response))
 }
 
-// newAddressTransport returns an HTTP transport that sends all requests to whichever node listens at address.
-func newAddressTransport(port *transport.Port, address string) *http.Transport {
+// newAddressTransport returns an HTTP transport that sends all requests to the node with the given ID at address.
+// An empty ID matches any node.
+func newAddressTransport(port *transport.Port, id model.NodeID, address string) *http.Transport {
 	client := newHTTPTransport(func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return port.Dial(ctx, transport.ProtoPeer, "", address)
+		return port.Dial(ctx, transport.ProtoPeer, id, address)
 	})
 
 	// CloseIdleConnections misses the connection of a canceled request that is still being torn down. The short idle

@@ -197,7 +197,7 @@ func (f stateFetch) download(ctx context.Context, address string, needed uint64)
 	defer cancel(nil)
 	watcher.Go(func() { f.watchDisk(ctx, address, cancel) })
 
-	client := newAddressTransport(f.peers.port, address)
+	client := newAddressTransport(f.peers.port, "", address)
 	client.ResponseHeaderTimeout = stateCopyTimeout
 	defer client.CloseIdleConnections()
 

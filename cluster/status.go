@@ -55,6 +55,8 @@ type report struct {
 	Halted bool `json:",omitempty"`
 	// Stopping is true once the node has called AnnounceStop.
 	Stopping bool `json:",omitempty"`
+	// ServesStale is true if the node answers clients without a quorum.
+	ServesStale bool `json:",omitempty"`
 
 	// Waits says what each drain, leave or removal running on the node is waiting for, keyed by the departing node. It is
 	// filled in only by the "figures" RPC.
@@ -142,6 +144,7 @@ func (n *node) ownReport() report {
 		RefusesEntries: n.raft.RefusesEntries(),
 		Halted:         n.state.Halted() != nil,
 		Stopping:       n.stopping.Load(),
+		ServesStale:    n.ServesStale(),
 	}
 
 	if err := n.rotator.Fault(); err != nil {
@@ -278,6 +281,7 @@ func (m *membership) askMembers(parent context.Context) health.Status {
 	status.Term = m.node.Term()
 	status.Quorum = readErr == nil || errors.Is(readErr, ErrBehind)
 	status.Lagging = readErr != nil && (status.Quorum || isAhead)
+	status.RefusesPulls = !status.Quorum && !m.node.servesWithoutQuorum()
 	status.Leader, _ = m.node.Leader()
 	status.Settings = m.node.Replication()
 	status.SettingsDecided = m.node.ReplicationDecided()
@@ -352,6 +356,7 @@ func (n *node) statusOf(ctx context.Context, member health.Member) health.NodeSt
 	status.Answers = true
 	status.Fit = r.Member || r.Stopping // A node of version 0.6.0 denies being a member while it is stopping.
 	status.Stopping = r.Stopping
+	status.ServesStale = r.ServesStale
 	status.Waits = r.Waits
 	status.Links = r.Links
 	status.SlowDisk = r.hasSlowDisk()

@@ -15,7 +15,7 @@ import (
 // Level is the version of the command set that this build can apply. A release that adds commands, optional fields or
 // rules increments it. Each node records its level with BootNode when it starts, so that nothing new is used until all
 // members can apply it. The value changes, so guard a feature with the number of its own level instead.
-const Level = 5
+const Level = 6
 
 // FirstFinalizedLevel is the lowest level that a cluster reaches only through Finalize. A cluster moves to level 2 as
 // soon as all its members support that level.

@@ -22,9 +22,13 @@ const (
 	// takes turns with a client's costly changes.
 	Cheap
 
-	// WaitsForAllNodes marks a command that can take access away, or change the result of a read that nodes serve
-	// without catching up first. Its proposer waits a limited time until every node has applied it.
+	// WaitsForAllNodes marks a command that can change the result of a read that nodes serve without catching up first.
+	// Its proposer waits a limited time until every node has applied it.
 	WaitsForAllNodes
+
+	// Revokes marks a command that can take access away, or removes images for good. The request that has proposed it
+	// returns only once no node can answer a client without it.
+	Revokes
 
 	// PartOfBoot marks a command that a node proposes while it records its start. It must be safe to repeat. It gets no
 	// CommandID, because a node with a restored disk would reuse its earlier IDs until its start is recorded.
@@ -53,7 +57,7 @@ const (
 	routine
 )
 
-// Has reports whether the set contains a trait.
+// Has reports whether the set contains a trait, or any of several traits.
 func (t Traits) Has(trait Traits) bool { return t&trait != 0 }
 
 // TraitsOf returns the traits of a command. A wrapper has those of the command inside it, except that it is never
@@ -96,34 +100,69 @@ func (cmd SetSetting) traitsOfFields() Traits {
 	case SettingFinalizeHour:
 		return PartOfBoot
 	case SettingAccess:
-		return WaitsForAllNodes
+		return revokesIf(cmd.Value != AccessOpen)
 	}
 	return ordinary
 }
 
+// A new account has nothing to lose. The first user closes the registry, which its proposer learns from the result.
 func (cmd PutPrincipal) traitsOfFields() Traits {
 	if isNew := cmd.Expected == 0; isNew {
-		return ordinary // A new account has nothing to lose.
+		return ordinary
 	}
-	return WaitsForAllNodes
+	return Revokes
 }
 
 func (cmd ChangeGroup) traitsOfFields() Traits {
 	if cmd.Remove {
-		return WaitsForAllNodes
+		return Revokes
 	}
 	return ordinary
 }
 
-func (cmd PutDocument) traitsOfFields() Traits    { return traitsOfDocument(cmd.Document.Kind) }
-func (cmd DeleteDocument) traitsOfFields() Traits { return traitsOfDocument(cmd.Kind) }
-
-func traitsOfDocument(kind string) Traits {
-	switch kind {
-	case KindUpstream, KindTrust, KindProvider:
-		return WaitsForAllNodes
+// A sweep that ends leases early, empties the trash or completes a purge is what a user has asked for.
+func (cmd SweepBatch) traitsOfFields() Traits {
+	if cmd.Sweep.Before != 0 || cmd.Sweep.Trash || cmd.Sweep.Revoked {
+		return Revokes
 	}
 	return ordinary
+}
+
+func (cmd SweepExcept) traitsOfFields() Traits { return cmd.Batch.traitsOfFields() }
+
+// A policy takes access away if it requires signers. Whoever removes signers has to find out whether those of a
+// broader policy then apply instead.
+func (cmd EditPolicy) traitsOfFields() Traits {
+	if len(cmd.Put.Policy.Signers) > 0 {
+		return Revokes
+	}
+	return ordinary
+}
+
+func (cmd EditScanPolicy) traitsOfFields() Traits { return cmd.Edit.traitsOfFields() }
+
+func (cmd PutDocument) traitsOfFields() Traits {
+	isNew := cmd.Expected == 0 && !cmd.Overwrite
+	return traitsOfDocument(cmd.Document.Kind, !isNew)
+}
+
+func (cmd DeleteDocument) traitsOfFields() Traits { return traitsOfDocument(cmd.Kind, true) }
+
+// traitsOfDocument returns the traits of a command that changes a document. replaces is false if it only adds one.
+func traitsOfDocument(kind string, replaces bool) Traits {
+	switch kind {
+	case KindUpstream, KindTrust, KindProvider, KindSigner:
+		return revokesIf(replaces)
+	}
+	return ordinary
+}
+
+// revokesIf returns the trait of a command that changes who may read, depending on whether anybody can lose by it.
+func revokesIf(takesAway bool) Traits {
+	if takesAway {
+		return Revokes
+	}
+	return WaitsForAllNodes
 }
 
 // tagRemover is a command with the trait removesTags.

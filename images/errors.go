@@ -122,7 +122,7 @@ func isDamaged(err error) bool {
 func lookUp[T any](
 	ctx context.Context, log *propose.GuardedLog, caller propose.Caller, query func() (T, error),
 ) (T, error) {
-	if _, err := log.Wait(ctx, caller, propose.SinceStart); err != nil {
+	if err := caller.Permissions.Recheck(); err != nil {
 		var zero T
 		return zero, err
 	}

@@ -66,15 +66,6 @@ type Resolved struct {
 // with Admit, and returns their errors. Use Read to get the manifest's content.
 func (m *Manifests) Resolve(ctx context.Context, caller propose.Caller, ref Reference) (Resolved, error) {
 	found, err := m.Find(ctx, caller, ref)
-
-	// BuildKit and containerd begin a push by asking for its manifest. Only a leader can confirm that a manifest is
-	// missing, so that request has to wait for an election, as the rest of the push does.
-	if m.log.MayBeElecting(err) && caller.Permissions.MayPush(ref.Repo) {
-		if err := m.log.WaitLatest(ctx, caller); err != nil {
-			return Resolved{}, err
-		}
-		found, err = m.Find(ctx, caller, ref)
-	}
 	if err != nil {
 		return Resolved{}, err
 	}
@@ -82,8 +73,8 @@ func (m *Manifests) Resolve(ctx context.Context, caller propose.Caller, ref Refe
 	return m.Admit(ctx, caller, ref, found, nil)
 }
 
-// Find looks up a manifest without checking signatures or recording a pull. A tag is resolved in the latest state, or
-// in the local state if there is no quorum. A digest needs a quorum only if it is missing from the local state.
+// Find looks up a manifest without checking signatures or recording a pull. A tag is resolved in the latest state,
+// unless the operator allows a stale one. A digest needs a quorum only if it is missing from the local state.
 //
 // Find returns fsm.ErrManifestUnknown if the manifest or its repository doesn't exist, and ErrBehind if this node can
 // reach a majority but lags behind it.
@@ -127,9 +118,9 @@ func (m *Manifests) Admit(
 	return found, m.leases.renew(ctx, caller, fsm.Use{Repo: ref.Repo, Digest: ref.Digest})
 }
 
-// resolveTag brings the local state up to date if possible, and then looks up the manifest that a tag points to.
+// resolveTag brings the local state up to date, and then looks up the manifest that a tag points to.
 func (m *Manifests) resolveTag(ctx context.Context, caller propose.Caller, ref Reference) (Resolved, error) {
-	stale, err := m.log.Wait(ctx, caller, propose.LatestUnlessCutOff)
+	stale, err := m.log.WaitForTags(ctx, caller, ref.Repo, ref.Tag)
 	if err != nil {
 		return Resolved{}, err
 	}

@@ -6,7 +6,6 @@ import (
 	"pier/api/access/accounts"
 	"pier/api/access/httpguard"
 	"pier/api/client"
-	"pier/images/propose"
 )
 
 // ownAccount lets users change their own password and their personal tokens.
@@ -35,8 +34,8 @@ func asUser[In, Out any](handle handler[In, Out]) handler[In, Out] {
 	}
 }
 
-func (a ownAccount) getAccount(ctx context.Context, s *httpguard.Session, _ client.None) (client.Account, error) {
-	snapshot, err := s.Snapshot(ctx, propose.SinceStart)
+func (a ownAccount) getAccount(_ context.Context, s *httpguard.Session, _ client.None) (client.Account, error) {
+	snapshot, err := a.access.Snapshot()
 	if err != nil {
 		return client.Account{}, err
 	}

@@ -80,7 +80,8 @@ type Admin struct {
 	slots  limits.Pool // limits the concurrency of the calls that ordinary users can make
 	routes []route
 
-	auditor auditor
+	auditor     auditor
+	revocations revocations
 }
 
 // New returns the admin API of a node. It starts no goroutines.
@@ -143,7 +144,8 @@ func New(
 		guard:  guard,
 		slots:  limits.Pool{Size: auth.CallSlots, Share: auth.CallSlotsPerClient, Queue: maxWaiting, Wait: maxWait},
 
-		auditor: auditor{own: o.Audit, log: all.Log},
+		auditor:     auditor{own: o.Audit, log: all.Log},
+		revocations: revocations{cluster},
 	}
 
 	a.routes = slices.Concat(
@@ -181,6 +183,7 @@ func New(
 		newEvents(state, m, a.takeSlot).routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster, state),
+		a.revocations.routes(),
 		providers{guard}.routes(),
 		[]route{openAPIRoute()},
 	)

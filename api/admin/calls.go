@@ -92,7 +92,12 @@ func (e *endpoint) serve(a *Admin, w http.ResponseWriter, r *http.Request) error
 		return a.access.Challenge(r, err, required)
 	}
 
-	response, err := e.receive(a, r, s)
+	ctx, revoked := propose.TrackRevocations(r.Context())
+	response, err := e.receive(a, r.WithContext(ctx), s)
+	if revoked.Any() {
+		err = a.revocations.finish(r, s, err)
+	}
+
 	markIfStale(w, s.Stale)
 	if err != nil {
 		return a.access.Challenge(r, withoutSecrets(err), required)
@@ -178,14 +183,10 @@ func (e *endpoint) perform(ctx context.Context, a *Admin, s *httpguard.Session, 
 		return nil, err
 	}
 
-	if call.Right != client.Public && !s.IsOperator() {
-		// Changes must be authorized against the latest state. The state machine rechecks permissions when it applies a
-		// command, but changes to the cluster itself get no such second check.
-		freshness := propose.Latest
-		if call.Read {
-			freshness = propose.SinceStart
-		}
-		if err := s.Wait(ctx, freshness); err != nil {
+	// Changes must be authorized against the latest state. The state machine rechecks permissions when it applies a
+	// command, but changes to the cluster itself get no such second check.
+	if !call.Read && call.Right != client.Public && !s.IsOperator() {
+		if err := s.Wait(ctx, propose.Latest); err != nil {
 			return nil, err
 		}
 	}
@@ -237,7 +238,12 @@ func setAuditTarget(s *httpguard.Session, target string) error {
 func CallFromPage[In, Out any](
 	a *Admin, info *request.Info, r *http.Request, call client.Call[In, Out], in In,
 ) (Out, error) {
-	response, err := a.callFromPage(info, r, call.With(in))
+	ctx, revoked := propose.TrackRevocations(r.Context())
+	response, err := a.callFromPage(info, r.WithContext(ctx), call.With(in))
+	if err == nil && revoked.Any() {
+		err = a.revocations.await(ctx, info)
+	}
+
 	out, _ := response.(Out) // The response is nil if the handler hasn't run.
 	return out, err
 }
@@ -317,8 +323,8 @@ func createsCredential(in any) bool {
 	}
 }
 
-// latest wraps a handler so that it first waits for the local state to catch up with the cluster. If the cluster has
-// no quorum, the handler runs anyway, and may see stale data.
+// latest wraps a handler so that it first waits for the local state to catch up with the cluster. The handler may see
+// stale data in the cases that propose.LatestOrStale names.
 func latest[In, Out any](handle handler[In, Out]) handler[In, Out] {
 	return func(ctx context.Context, s *httpguard.Session, in In) (Out, error) {
 		if err := s.Wait(ctx, propose.LatestOrStale); err != nil {

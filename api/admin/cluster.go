@@ -20,8 +20,14 @@ type Cluster interface {
 	Join(ctx context.Context, r client.JoinRequest) (client.Joined, error)
 	// Leave removes this node from its cluster.
 	Leave(ctx context.Context, r client.LeaveRequest) error
-	// Remove removes another node from the cluster.
-	Remove(ctx context.Context, r client.RemoveRequest) error
+	// Remove removes another node from the cluster, and waits until it answers no more clients. It returns a warning if
+	// the node may do so nevertheless, and otherwise "".
+	Remove(ctx context.Context, r client.RemoveRequest) (warning string, err error)
+	// AwaitRevocations waits until all acknowledged changes hold on every node, and returns a warning about each node that
+	// may be an exception.
+	AwaitRevocations(ctx context.Context) (warnings []string, err error)
+	// ServeStale lets this node answer clients without a quorum, or ends that if r.End is set.
+	ServeStale(ctx context.Context, r client.ServeStaleRequest) (client.StaleServing, error)
 	// Drain moves a node's blobs and leadership to other nodes. If r.End is set, Drain returns the node to service
 	// instead.
 	Drain(ctx context.Context, r client.DrainRequest) error
@@ -45,7 +51,8 @@ func clusterRoutes(c Cluster, state *fsm.State) []route {
 	return []route{
 		callRoute(client.JoinCluster, do(c.Join)),
 		callRoute(client.LeaveCluster, run(c.Leave)),
-		callRoute(client.RemoveNode, run(c.Remove)),
+		callRoute(client.RemoveNode, removeNode(c)),
+		callRoute(client.ServeStale, serveStale(c)),
 		callRoute(client.DrainNode, run(c.Drain)),
 		callRoute(client.CheckStop, do(c.CheckStop)),
 		callRoute(client.SetReplication, do(c.SetReplication)),
@@ -54,6 +61,27 @@ func clusterRoutes(c Cluster, state *fsm.State) []route {
 		callRoute(client.GetSecretStatus, get(c.SecretStatus)),
 		callRoute(client.DropSecret, get(c.DropSecret)),
 		callRoute(client.RenewCertificates, do(c.RenewCertificates)),
+	}
+}
+
+func removeNode(c Cluster) handler[client.RemoveRequest, client.None] {
+	return func(ctx context.Context, s *httpguard.Session, in client.RemoveRequest) (client.None, error) {
+		warning, err := c.Remove(ctx, in)
+		if warning != "" {
+			s.Advise([]string{warning}, "")
+		}
+		return client.None{}, err
+	}
+}
+
+// serveStale accepts only the operator. A node that needs the switch can't authorize anybody else, and a call from the
+// network could reach any node.
+func serveStale(c Cluster) handler[client.ServeStaleRequest, client.StaleServing] {
+	return func(ctx context.Context, s *httpguard.Session, in client.ServeStaleRequest) (client.StaleServing, error) {
+		if !s.IsOperator() {
+			return client.StaleServing{}, Conflict("run this command on the node itself, as root and without --server")
+		}
+		return c.ServeStale(ctx, in)
 	}
 }
 

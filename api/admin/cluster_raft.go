@@ -82,14 +82,39 @@ func (c RaftCluster) Invite(ctx context.Context, r client.InviteRequest, by mode
 	return client.Invite{Token: token, Expires: expires}, ClusterError(err)
 }
 
-// Remove removes another node from the cluster. Unless r.Force is set, it fails with status 409 if the cluster can't
-// safely do without the node.
-func (c RaftCluster) Remove(ctx context.Context, r client.RemoveRequest) error {
+// Remove removes another node from the cluster, and waits until it answers no more clients. It returns a warning if the
+// node may do so nevertheless. Unless r.Force is set, it fails with status 409 if the cluster can't safely do without
+// the node.
+func (c RaftCluster) Remove(ctx context.Context, r client.RemoveRequest) (warning string, err error) {
 	id, err := findNode(c.Cluster.Members(), r.Node)
 	if err != nil {
-		return err
+		return "", err
 	}
-	return ClusterError(c.Cluster.Remove(ctx, id, r.Force))
+	if err := c.Cluster.Remove(ctx, id, r.Force); err != nil {
+		return "", ClusterError(err)
+	}
+
+	node, err := c.Cluster.AwaitRemoval(ctx, id)
+	switch {
+	case errors.Is(err, cluster.ErrUnconfirmed):
+		return "no majority of the nodes has confirmed the removal, so stop " + r.Node + " if it still runs", nil
+	case node != nil && exemptionOf(*node) != "":
+		return "stop " + node.Name + " if it still runs; it may go on serving pulls, because " + exemptionOf(*node), nil
+	default:
+		return "", err
+	}
+}
+
+// ServeStale lets this node answer clients until it reaches a quorum again, or ends that if r.End is set.
+func (c RaftCluster) ServeStale(ctx context.Context, r client.ServeStaleRequest) (client.StaleServing, error) {
+	var err error
+	if r.End {
+		c.Cluster.EndServingStale()
+	} else {
+		err = c.Cluster.ServeStale(ctx)
+	}
+
+	return client.StaleServing{ServesStale: c.Cluster.ServesStale()}, ClusterError(err)
 }
 
 // Drain moves a node's blobs and leadership to other nodes. Unless r.Force is set, it fails with status 409 if the

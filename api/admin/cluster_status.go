@@ -22,7 +22,9 @@ func describeCluster(s health.Status) client.Status {
 		Healthy:         s.Healthy,
 		TakesPushes:     s.Quorum && s.CanFail >= 0,
 		CanFail:         max(0, s.CanFail),
-		LacksLayers:     s.PullsCanFail < 0,
+		RefusesPulls:    s.RefusesPulls,
+		LacksLayers:     s.LayersCanFail < 0,
+		LayersCanFail:   max(0, s.LayersCanFail),
 		PullsCanFail:    max(0, s.PullsCanFail),
 		Replicas:        s.Replicas,
 		WriteQuorum:     s.WriteQuorum,
@@ -68,6 +70,7 @@ func describeNode(s health.Status, n health.NodeStatus) client.NodeStatus {
 		Started:      n.Started,
 		Zone:         n.Zone,
 		NeverVotes:   n.NonVoter,
+		ServesStale:  n.ServesStale,
 		Unreachable:  convertAll(s.Unreachable(n), func(m health.Member) string { return m.Name }),
 
 		Capacity:     n.Capacity,
@@ -100,6 +103,7 @@ func describeZones(s health.Status) []client.ZoneStatus {
 			Name:          z.Name,
 			PushesSurvive: z.Pushes && s.Quorum && s.CanFail >= 0,
 			PullsSurvive:  z.Pulls,
+			LayersSurvive: z.Layers,
 			Limits:        z.Name == s.LimitingZone,
 		}
 

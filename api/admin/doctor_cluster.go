@@ -35,6 +35,10 @@ func compareClocks(localName string, peerTime, sent, received time.Time) client.
 	return finding
 }
 
+// quorumRemedy says how to get the quorum back, and how to serve pulls until then.
+const quorumRemedy = model.MajorityRemedy +
+	"; to serve pulls meanwhile, run `pier cluster serve-stale` on a node that is up"
+
 // checkQuorum checks that this node can reach a majority of the cluster and catch up with it.
 func checkQuorum(ctx context.Context, s *httpguard.Session) client.Finding {
 	err := s.Wait(ctx, propose.Latest)
@@ -44,9 +48,9 @@ func checkQuorum(ctx context.Context, s *httpguard.Session) client.Finding {
 			"check the findings about disks; a node that has just come back only needs time to catch up")
 	case err != nil:
 		return client.Critical(client.QuorumCheck,
-			client.Textf("no majority of the nodes is reachable: pushes are blocked, and tags may be stale (%s)",
+			client.Textf("no majority of the nodes is reachable: pushes fail, and so may pulls (%s)",
 				apierr.OneLine(err.Error())),
-			model.MajorityRemedy)
+			quorumRemedy)
 	}
 	return client.Fine(client.QuorumCheck, "a majority of the nodes is reachable")
 }
@@ -55,7 +59,7 @@ func checkQuorum(ctx context.Context, s *httpguard.Session) client.Finding {
 func checkQuorumInStatus(status client.Status) client.Finding {
 	if !status.Quorum {
 		return client.Critical(client.QuorumCheck,
-			"no majority of the nodes is reachable: pushes are blocked, and tags may be stale", model.MajorityRemedy)
+			"no majority of the nodes is reachable: pushes fail, and so may pulls", quorumRemedy)
 	}
 	return client.Fine(client.QuorumCheck, "a majority of the nodes is reachable")
 }

@@ -342,7 +342,7 @@ func readStreamRequest(r *http.Request) (client.EventsRequest, error) {
 }
 
 // send writes events to w as they happen. It returns when maxStreamDuration has passed, the caller is no longer
-// authorized, the client disconnects, or the node shuts down.
+// authorized, the client disconnects, or the node loses its lease or shuts down.
 func (r *eventReader) send(ctx context.Context, w *request.Info, takeSlot slotFunc) error {
 	ctx, cancel := context.WithTimeout(ctx, maxStreamDuration)
 	defer cancel()
@@ -353,6 +353,9 @@ func (r *eventReader) send(ctx context.Context, w *request.Info, takeSlot slotFu
 	lastID := ""
 	for {
 		changed := r.state.Changed() // Subscribe before reading, so that no event is missed.
+		if err := r.caller.AwaitLease(ctx); err != nil {
+			return err
+		}
 		if err := r.caller.Who().Permissions.Recheck(); err != nil {
 			return err
 		}

@@ -351,6 +351,11 @@ func (ps policies) change(
 	if _, err := s.Propose(ctx, plan.Command); err != nil {
 		return client.PolicyEffect{}, err
 	}
+
+	// Where a policy's own signers end, those of a broader policy apply, and may refuse other images.
+	if len(plan.Was.Signers) > 0 && len(plan.Now.Signers) == 0 {
+		propose.NoteRevocation(ctx)
+	}
 	return ps.effect(ctx, s, plan.PolicyResult, false)
 }
 

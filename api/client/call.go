@@ -196,6 +196,9 @@ func (c *Client) invoke(ctx context.Context, call Invocation, out any) (err erro
 	if call.Right == OwnAccount {
 		scope = accountScope
 	}
+	if call.Path == GetStatus.Path {
+		scope = statusScope
+	}
 
 	path := Prefix + call.Path
 	if len(query) > 0 {

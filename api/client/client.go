@@ -47,6 +47,9 @@ type Options struct {
 	// NoteStale is called with the value of model.HeaderStale in each response that has one. After a denial without that
 	// header, it is called with "", because the node has a leader then. NoteStale may be nil.
 	NoteStale func(reason string)
+	// NoteRevocation, if set, makes the calls that take access away return before the change holds on every node. It is
+	// called after each of them. If pending was true the last time, the caller must finish with AwaitRevocations.
+	NoteRevocation func(pending bool)
 	// ReadTimeout limits each call that is declared as a Read. Zero means no limit.
 	ReadTimeout time.Duration
 }
@@ -65,6 +68,8 @@ type Client struct {
 	warn        func(text string)
 	noteStale   func(reason string)
 	readTimeout time.Duration
+	// noteRevocation is Options.NoteRevocation.
+	noteRevocation func(pending bool)
 	// isStrict is set in the result of Strict.
 	isStrict bool
 }
@@ -104,6 +109,8 @@ func newServerClient(opts Options) *Client {
 		warn:        opts.Warn,
 		noteStale:   opts.NoteStale,
 		readTimeout: opts.ReadTimeout,
+
+		noteRevocation: opts.NoteRevocation,
 	}
 	if opts.Login.Token != "" {
 		c.auth = &tokenCache{
@@ -131,6 +138,8 @@ func newSocketClient(opts Options) *Client {
 		warn:        opts.Warn,
 		noteStale:   opts.NoteStale,
 		readTimeout: opts.ReadTimeout,
+
+		noteRevocation: opts.NoteRevocation,
 	}
 }
 
@@ -198,9 +207,17 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 		send = c.roundTripStrictly
 	}
 
+	if c.noteRevocation != nil && req.Method == http.MethodPost {
+		req.Header.Set(model.HeaderRevocation, model.RevocationPending)
+	}
+
 	resp, err := send(req)
 	if err != nil {
 		return nil, err
+	}
+
+	if revocation := resp.Header.Get(model.HeaderRevocation); revocation != "" && c.noteRevocation != nil {
+		c.noteRevocation(revocation == model.RevocationPending)
 	}
 
 	// A node that has been restored without its cluster secret refuses old tokens, but accepts the credentials.

@@ -31,8 +31,8 @@ func TestStatusJSONKeepsItsFieldsAndOrder(t *testing.T) {
 		}},
 	})
 	const want = `{"cluster_id":"c","name":"n","leader":"l","term":1,"quorum":true,"healthy":true,"outage":false,` +
-		`"takes_pushes":false,"can_fail":0,"lacks_layers":false,"pulls_can_fail":0,"replicas":0,"write_quorum":0,` +
-		`"room":0,"under_replicated":false,"replicas_unknown":false,"nodes":[` +
+		`"takes_pushes":false,"can_fail":0,"lacks_layers":false,"pulls_can_fail":0,"layers_can_fail":0,` +
+		`"replicas":0,"write_quorum":0,"room":0,"under_replicated":false,"replicas_unknown":false,"nodes":[` +
 		`{"id":"i","name":"n","api":"a","cluster":"c","role":"leader","state":"alive","applied_index":2,"blobs":3,` +
 		`"blobs_missing":4,"bytes":5,"disk_free":6,"disk_full":false,"version":"v","started":"2026-01-02T03:04:05Z",` +
 		`"capacity":0}]}`

@@ -30,11 +30,16 @@ type Status struct {
 	TakesPushes bool `json:"takes_pushes"`
 	// CanFail is the number of additional nodes that can fail without interrupting pushes.
 	CanFail int `json:"can_fail"`
+	// RefusesPulls is true if the node refuses pulls, because it can't confirm that its tags and permissions are current.
+	RefusesPulls bool `json:"refuses_pulls,omitempty"`
 	// LacksLayers is true if some layers may have no replica on any reachable node.
 	LacksLayers bool `json:"lacks_layers"`
-	// PullsCanFail is the number of additional nodes that can fail without interrupting pulls. It takes only confirmed
-	// replicas into account.
+	// PullsCanFail is the number of additional nodes that can fail without interrupting pulls, which need a quorum and
+	// their layers.
 	PullsCanFail int `json:"pulls_can_fail"`
+	// LayersCanFail is the number of additional nodes that can fail while every layer still has a confirmed replica. After
+	// that many failures, `pier cluster serve-stale` can still bring pulls back.
+	LayersCanFail int `json:"layers_can_fail"`
 	// Replicas is the number of nodes that should currently store each layer.
 	Replicas int `json:"replicas"`
 	// WriteQuorum is the number of replicas that a push currently waits for.
@@ -53,7 +58,7 @@ type Status struct {
 	// one zone. Layers that were uploaded in the last ten seconds are ignored.
 	UnderReplicated bool `json:"under_replicated"`
 	// ReplicasUnknown is true if some nodes haven't confirmed their replicas yet. Until they have, the cluster isn't
-	// healthy, and `pulls_can_fail` counts only the other nodes.
+	// healthy, and `pulls_can_fail` and `layers_can_fail` count only the other nodes.
 	ReplicasUnknown bool `json:"replicas_unknown"`
 	// Settings holds the cluster's replication settings. It is omitted while each node follows its own flags, as in
 	// a cluster that has only just formed.
@@ -139,6 +144,8 @@ type ZoneStatus struct {
 	PushesSurvive bool `json:"pushes_survive"`
 	// PullsSurvive is true if pulls would keep working after the whole zone failed.
 	PullsSurvive bool `json:"pulls_survive"`
+	// LayersSurvive is true if every layer has a confirmed replica outside the zone.
+	LayersSurvive bool `json:"layers_survive"`
 	// Limits is true if this zone is so small that the capacity of the other zones can't be fully used.
 	Limits bool `json:"limits,omitempty"`
 }
@@ -229,6 +236,9 @@ type NodeStatus struct {
 	StateDamaged bool `json:"state_damaged,omitempty"`
 	// StateHalted is true if the node applies no more changes, because its state is damaged or a log entry has failed.
 	StateHalted bool `json:"state_halted,omitempty"`
+	// ServesStale is true if the node answers clients without a quorum, because of its settings or `pier cluster
+	// serve-stale`.
+	ServesStale bool `json:"serves_stale,omitempty"`
 	// StateDisputed is true if the node's state differs from a voter's state, and no majority agrees.
 	StateDisputed bool `json:"state_disputed,omitempty"`
 	// StateAgreed is when a majority of the voters was last found to have the same state as the node. It is omitted if
@@ -319,6 +329,20 @@ type RemoveRequest struct {
 
 func (r RemoveRequest) target() string {
 	return summarize(r.Node, Setting{Name: "force", Field: &r.Force})
+}
+
+// ServeStaleRequest is the request of ServeStale.
+type ServeStaleRequest struct {
+	// End makes the node refuse clients again while it has no quorum.
+	End bool `json:"end,omitempty"`
+}
+
+func (r ServeStaleRequest) target() string { return "end=" + strconv.FormatBool(r.End) }
+
+// StaleServing is the result of ServeStale.
+type StaleServing struct {
+	// ServesStale is true if the node answers clients without a quorum, because of the call or its settings.
+	ServesStale bool `json:"serves_stale"`
 }
 
 // DrainRequest drains a node so that it can be stopped safely, or returns it to service.
@@ -428,8 +452,19 @@ var (
 		Path: "/cluster/leave", Audit: AuditAhead, Target: LeaveRequest.target,
 	}
 
-	// RemoveNode removes another node from the cluster.
+	// RemoveNode removes another node from the cluster. It returns once that node answers no more clients.
 	RemoveNode = Call[RemoveRequest, None]{Path: "/cluster/remove", Target: RemoveRequest.target, Audit: AuditAhead}
+
+	// ServeStale lets the node that receives the call answer clients until it reaches a quorum again. The call must come
+	// through the control socket.
+	ServeStale = Call[ServeStaleRequest, StaleServing]{
+		Path: "/cluster/serve-stale", Stability: Internal, Audit: AuditLocally, Target: ServeStaleRequest.target,
+	}
+
+	// AwaitRevocations returns once all acknowledged changes hold on every node. Its warnings name the exceptions.
+	AwaitRevocations = Call[None, None]{
+		Path: "/cluster/await-revocations", Stability: Internal, Right: AnyLogin, Read: true, Slow: true,
+	}
 
 	// DrainNode drains a node, or cancels a drain. A drain returns once the node can be stopped safely.
 	DrainNode = Call[DrainRequest, None]{Path: "/cluster/drain", Target: DrainRequest.target, Audit: AuditAhead}

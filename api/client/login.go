@@ -58,6 +58,13 @@ const ID = "pier"
 // controlScope is the token scope for admin API calls. Calls on a repository need that repository's scope as well.
 const controlScope = "cluster:pier:admin registry:catalog:*"
 
+// statusScope is the token scope for the status. The request for such a token has StatusTokenQuery as its query,
+// because a node without a quorum issues no other tokens.
+const statusScope = "cluster:pier:admin"
+
+// StatusTokenQuery marks a request to the token service that is made only to read the status.
+const StatusTokenQuery = "for=status"
+
 // LogIn verifies a user's password or a robot's secret, and returns credentials for later use: a refresh token for a
 // user, or the secret itself for a robot. If the name or password is wrong, LogIn returns an *Error with status 401.
 func (c *Client) LogIn(ctx context.Context, user, password string) (Login, error) {
@@ -108,8 +115,13 @@ func (c *Client) requestToken(ctx context.Context, form url.Values, scope string
 	form.Set("client_id", ID)
 	form.Set("scope", scope)
 
+	path := "/token"
+	if scope == statusScope {
+		path += "?" + StatusTokenQuery
+	}
+
 	body := strings.NewReader(form.Encode())
-	resp, err := c.send(ctx, http.MethodPost, "/token", "", "application/x-www-form-urlencoded", body)
+	resp, err := c.send(ctx, http.MethodPost, path, "", "application/x-www-form-urlencoded", body)
 	if err != nil {
 		return TokenAnswer{}, err
 	}

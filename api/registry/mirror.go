@@ -24,11 +24,13 @@ func WithMirrorPort(ctx context.Context) context.Context {
 	return context.WithValue(ctx, mirrorPortKey{}, true)
 }
 
+// IsOnMirrorPort reports whether WithMirrorPort has marked a request's context.
+func IsOnMirrorPort(ctx context.Context) bool { return ctx.Value(mirrorPortKey{}) != nil }
+
 // checkPort refuses a request that its listener doesn't serve. rt must have been resolved.
 func checkPort(w http.ResponseWriter, r *http.Request, rt route, target endpoint) error {
-	onMirrorPort := r.Context().Value(mirrorPortKey{}) != nil
 	isMirroredPull := target.needs == httpguard.Pull && rt.ns != ""
-	if !onMirrorPort || isMirroredPull || rt.kind == kindRoot {
+	if !IsOnMirrorPort(r.Context()) || isMirroredPull || rt.kind == kindRoot {
 		return nil
 	}
 

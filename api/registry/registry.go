@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -88,6 +89,24 @@ func (h *Registry) Serve(w http.ResponseWriter, r *http.Request) error {
 	return retryableByPodman(r, err)
 }
 
+// Refuse returns the error for a request that this node can't serve for the given reason, because it has no lease. A
+// push gets the same error as before the lease ended, in the form in which its client shows and repeats it.
+func (h *Registry) Refuse(w http.ResponseWriter, r *http.Request, reason error) error {
+	rt, err := parseRoute(r.URL.EscapedPath())
+	if err == nil {
+		request.Of(w).Route = string(rt.kind)
+	}
+
+	if isWrite(r) || rt.kind == kindUpload {
+		reason = cmp.Or(h.images.Manifests.CheckMajority(propose.Caller{}), reason)
+	}
+	return retryableByPodman(r, reason)
+}
+
+func isWrite(r *http.Request) bool {
+	return r.Method == http.MethodPost || r.Method == http.MethodPatch || r.Method == http.MethodPut
+}
+
 // retryableByPodman replaces status 503 with 408 for the pushes of Podman, Buildah and skopeo. Old versions of their
 // library, as in Podman 4.3, give up after any 5xx status, but repeat the push after 408. Other clients keep getting
 // 503, because BuildKit pauses only after a 5xx status. Current versions retry 503, so this can go when Debian 12 does.
@@ -108,9 +127,8 @@ func retryableByPodman(r *http.Request, err error) error {
 // isPodmanPush reports whether a request is part of a push by Podman, Buildah or skopeo. Podman names their common
 // library in the User-Agent header.
 func isPodmanPush(r *http.Request) bool {
-	writes := r.Method == http.MethodPost || r.Method == http.MethodPatch || r.Method == http.MethodPut
 	product, _, _ := strings.Cut(r.UserAgent(), "/")
-	return writes && slices.Contains([]string{"containers", "Buildah", "skopeo"}, product)
+	return isWrite(r) && slices.Contains([]string{"containers", "Buildah", "skopeo"}, product)
 }
 
 func (h *Registry) serveClient(w http.ResponseWriter, r *http.Request) error {
@@ -200,6 +218,10 @@ func (h *Registry) dispatch(
 		return h.relayUpload(w, r, rt, s)
 	}
 
+	if s.Request.Behind != nil && target.needs == httpguard.Pull {
+		return h.relayPull(w, r, rt, s, s.Request.Behind)
+	}
+
 	err := target.serve(w, r, rt, s)
 	if errors.Is(err, images.ErrBehind) && target.needs == httpguard.Pull {
 		return h.relayPull(w, r, rt, s, err)
@@ -276,6 +298,12 @@ func (h *Registry) ServePeer(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	beginAttempt(info, r, rt)
+
+	if target.needs == httpguard.Pull {
+		if err := session.AwaitLease(r.Context()); err != nil {
+			return err
+		}
+	}
 
 	// An upload needs no identity. The relaying node repeats its commit if the permissions have changed.
 	if target.needs == httpguard.Pull || rt.kind == kindManifest {

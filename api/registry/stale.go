@@ -10,16 +10,16 @@ import (
 	"pier/internal/model"
 )
 
-// waitOrWarn waits until the local state is up to date. If the node can't reach a quorum, the request continues with
-// the state that the node has, and the response gets a Warning header.
+// waitOrWarn waits until the local state is up to date for a listing. If the operator lets the request continue with a
+// state that may be outdated, the response gets a Warning header.
 func waitOrWarn(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error {
-	freshness := propose.LatestUnlessCutOff
+	var err error
 	if rt.kind == kindCatalog {
-		// The catalog contains no tags and is never relayed to the leader, so even a lagging node serves it itself.
-		freshness = propose.LatestOrStale
+		err = s.Wait(r.Context(), propose.LatestOrStale)
+	} else {
+		err = s.WaitForTags(r.Context(), rt.repo)
 	}
-
-	if err := s.Wait(r.Context(), freshness); err != nil {
+	if err != nil {
 		return err
 	}
 

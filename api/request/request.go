@@ -60,6 +60,12 @@ type Info struct {
 	// IsLeaderless reports whether the node works, but knows no leader. It may be nil.
 	IsLeaderless func() bool
 
+	// Forward lets another node serve a read that has failed with the given error, because this node is behind. It reports
+	// whether it has responded. It may be nil.
+	Forward func(info *Info, r *http.Request, err error) bool
+	// Behind is set if this node has no lease, and must relay the request if it is a pull. It names the node to ask.
+	Behind error
+
 	// Caller identifies the client in logs. Don't use it for authorization, which requires an httpguard.Session.
 	Caller auth.Caller
 	// Login is true if the client sent credentials, whether or not they were valid.
@@ -194,6 +200,10 @@ func (info *Info) LimitBody(timeout time.Duration) {
 // Fail sends the error response that apierr.From chooses for err. If the response has already begun, the only way to
 // signal a failure is to close the connection, so Fail then panics with http.ErrAbortHandler.
 func (info *Info) Fail(r *http.Request, err error) {
+	if info.TryForward(r, err) {
+		return
+	}
+
 	response := info.RecordError(r, err)
 	if info.Answered() {
 		panic(http.ErrAbortHandler)
@@ -206,6 +216,11 @@ func (info *Info) Fail(r *http.Request, err error) {
 	}
 
 	response.NoteQuorum(err, info.IsLeaderless).Write(info)
+}
+
+// TryForward calls Forward, if there is one, and reports whether another node has served the request instead.
+func (info *Info) TryForward(r *http.Request, err error) bool {
+	return info.Forward != nil && info.Forward(info, r, err)
 }
 
 // RecordError notes for the log and the metrics that the request has ended with err. It returns the response, which the

@@ -19,7 +19,6 @@ import (
 	"pier/images/overview"
 	"pier/images/propose"
 	"pier/internal/limits"
-	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -42,8 +41,6 @@ type Config struct {
 	httpguard.Node
 	// Version is the version of Pier, which appears in the footer of the pages.
 	Version string
-	// Ready returns nil if this node can serve pulls, and otherwise an error that gives the reason.
-	Ready func() error
 	// Certs holds the certificates that this node presents to clients.
 	Certs *certs.Set
 	// Images provides the images that the pages show.
@@ -153,20 +150,20 @@ func Handles(r *http.Request) bool {
 	return (read || post) && !html.IsTaken(strings.TrimPrefix(r.URL.Path, "/"))
 }
 
-// Serve responds to a request for which Handles returned true. Until the node is ready, every request except those for
-// assets gets an error page. Failures are shown to the visitor as pages, so Serve returns an error only if it can't
-// send that error page.
-func (p *UI) Serve(w http.ResponseWriter, r *http.Request) error {
+// Serve responds to a request for which Handles returned true. Failures are shown to the visitor as pages.
+func (p *UI) Serve(w http.ResponseWriter, r *http.Request) {
 	request.Of(w).Route = "ui"
-
-	isAsset := strings.HasPrefix(r.URL.Path, html.Assets)
-	if err := p.cfg.Ready(); err != nil && !isAsset {
-		return p.fail(w, r, nil, &model.UnavailableError{Reason: err.Error(), Err: err})
-	}
-
 	p.mux.ServeHTTP(w, r)
-	return nil
 }
+
+// Refuse responds with the page that explains why this node serves no pages. It fails if it can't send that page.
+func (p *UI) Refuse(w http.ResponseWriter, r *http.Request, reason error) error {
+	request.Of(w).Route = "ui"
+	return p.fail(w, r, nil, reason)
+}
+
+// IsAsset reports whether a request is for a file that is the same for all visitors, such as the style sheet.
+func IsAsset(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, html.Assets) }
 
 // permission determines which permission a visitor needs to see the requested page. For a malformed request, it returns
 // an error together with the permission that is needed to see that error.
@@ -345,6 +342,10 @@ func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *httpguard.Session, 
 	}
 
 	info := request.Of(w)
+	if info.TryForward(r, err) {
+		return nil
+	}
+
 	response := info.RecordError(r, err)
 	status := response.Status
 

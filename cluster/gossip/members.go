@@ -40,6 +40,9 @@ type Meta struct {
 	Name    string `json:"n"`
 	API     string `json:"a"`
 	Cluster string `json:"c"`
+	// ServesStale is true if the node is configured to answer clients without a quorum. Its peers need to know that
+	// while they can't ask it.
+	ServesStale bool `json:"s,omitempty"`
 	// Leaving is set just before the node shuts down gracefully. Without it, NotifyLeave couldn't tell a node that has
 	// left from one that has stopped responding, because memberlist v0.6.0 doesn't set Node.State in that callback.
 	Leaving bool `json:"l,omitempty"`

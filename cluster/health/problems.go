@@ -32,7 +32,7 @@ func (s Status) clusterProblems() []string {
 	}
 
 	lacksBucket := slices.ContainsFunc(s.Nodes, func(n NodeStatus) bool { return n.LacksBucket })
-	if s.UnderReplicated || (s.PullsCanFail < 0 && !lacksBucket) {
+	if s.UnderReplicated || (s.LayersCanFail < 0 && !lacksBucket) {
 		problem := "some layers have too few replicas"
 		if len(s.Zones) > 0 {
 			problem += ", or have all of them in one zone"
@@ -110,7 +110,7 @@ func (s Status) linkProblems(d Departure) []string {
 // mayHaveBlobs reports whether any node that responded stores blobs, lacks blobs, or can't tell yet. It is also true if
 // so many nodes are down that they could hold all replicas of a blob.
 func (s Status) mayHaveBlobs() bool {
-	if s.ReplicasUnknown || s.PullsCanFail < 0 || len(s.Census.Groups) > 0 {
+	if s.ReplicasUnknown || s.LayersCanFail < 0 || len(s.Census.Groups) > 0 {
 		return true
 	}
 

@@ -20,6 +20,10 @@ type Status struct {
 	Quorum    bool // whether this node can reach a working majority of the voters
 	Lagging   bool // whether other nodes have applied changes that this node currently can't get
 
+	// RefusesPulls is true if this node can neither prove that its tags are current, nor relay its requests, and isn't
+	// allowed to serve a stale state.
+	RefusesPulls bool
+
 	// Settings are the replication settings in effect. Unless SettingsDecided is true, they come from this node's flags.
 	Settings        model.Replication
 	SettingsDecided bool
@@ -74,6 +78,8 @@ type NodeStatus struct {
 	// Stopping is true for a member that only waits for its transfers before it stops.
 	Stopping bool
 	SlowDisk bool
+	// ServesStale is true if the member answers clients without a quorum.
+	ServesStale bool
 	// NotVoting explains why a voter currently takes no part in elections. It is empty otherwise.
 	NotVoting string
 

@@ -12,10 +12,13 @@ import (
 type Outlook struct {
 	// CanFail is how many more nodes can fail without stopping pushes, or -1 if pushes already fail.
 	CanFail int
-	// PullsCanFail is how many more nodes can fail without stopping pulls, or -1 if some pulls already fail.
+	// PullsCanFail is how many more nodes can fail without stopping pulls, or -1 if some pulls already fail. Pulls need
+	// both their layers and a majority of the voters.
 	PullsCanFail int
-	// ReplicasUnknown is true if some nodes haven't confirmed their replicas yet. PullsCanFail and Zones then count only
-	// the replicas on the other nodes. Unconfirmed replicas alone never lower PullsCanFail to -1.
+	// LayersCanFail is how many more nodes can fail while each layer still has a replica, or -1 if one has none now.
+	LayersCanFail int
+	// ReplicasUnknown is true if some nodes haven't confirmed their replicas yet. LayersCanFail and Zones then count only
+	// the replicas on the other nodes. Unconfirmed replicas alone never lower LayersCanFail to -1.
 	ReplicasUnknown bool
 	// UnderReplicated is true if some blobs have too few replicas; see placement.Layout.UnderReplicated.
 	UnderReplicated bool
@@ -41,6 +44,8 @@ type Outlook struct {
 type ZoneOutlook struct {
 	Name          string
 	Pushes, Pulls bool
+	// Layers is true if each layer would still have a replica.
+	Layers bool
 }
 
 // scenario is a model of the cluster, either as it is now or as it would be after stopping or removing some nodes.
@@ -152,6 +157,24 @@ func (s scenario) tolerance() placement.Tolerance {
 	return s.layout.Tolerance(s.reliable().health, s.census)
 }
 
+// spareVoters returns how many more voters can fail before no node can prove that its state is current. A voter that
+// can't write helps with that proof, although it takes no part in elections.
+func (s scenario) spareVoters() int {
+	voters, working := 0, 0
+	for _, n := range s.layout.Nodes() {
+		if !n.Votes {
+			continue
+		}
+
+		voters++
+		if health := s.health[n.ID]; health.Elects || (health.Serves && !health.Stores) {
+			working++
+		}
+	}
+
+	return max(0, working-voters/2) - 1
+}
+
 // stop returns a copy of the scenario in which the selected nodes are down as well.
 func (s scenario) stop(selected func(model.Node) bool) scenario {
 	s.health = maps.Clone(s.health)
@@ -170,7 +193,7 @@ func (s scenario) outlook(free map[model.NodeID]int64) Outlook {
 
 	out := Outlook{
 		CanFail:         min(max(0, atWorst.Pushes), atBest.Pushes),
-		PullsCanFail:    min(max(0, atWorst.Pulls), atBest.Pulls),
+		LayersCanFail:   min(max(0, atWorst.Pulls), atBest.Pulls),
 		ReplicasUnknown: len(s.census.Unconfirmed) > 0,
 		UnderReplicated: layout.UnderReplicated(s.health, s.census),
 		Replicas:        layout.Replicas(),
@@ -179,6 +202,7 @@ func (s scenario) outlook(free map[model.NodeID]int64) Outlook {
 		RefusesPushes:   layout.RefusesPushes(),
 		LimitingZone:    layout.LimitingZone(),
 	}
+	out.PullsCanFail = min(out.LayersCanFail, max(0, s.reliable().spareVoters()), s.atBest().reliable().spareVoters())
 	if !out.RefusesPushes {
 		out.Room = layout.FreeSpace(free)
 	}
@@ -190,8 +214,15 @@ func (s scenario) outlook(free map[model.NodeID]int64) Outlook {
 	delete(zones, "")
 
 	for _, zone := range slices.Sorted(maps.Keys(zones)) {
-		after := s.stop(func(n model.Node) bool { return n.Zone == zone }).tolerance()
-		out.Zones = append(out.Zones, ZoneOutlook{Name: zone, Pushes: after.Pushes >= 0, Pulls: after.Pulls >= 0})
+		rest := s.stop(func(n model.Node) bool { return n.Zone == zone })
+		after := rest.tolerance()
+
+		out.Zones = append(out.Zones, ZoneOutlook{
+			Name:   zone,
+			Pushes: after.Pushes >= 0,
+			Pulls:  after.Pulls >= 0 && rest.reliable().spareVoters() >= 0,
+			Layers: after.Pulls >= 0,
+		})
 	}
 
 	return out

@@ -55,9 +55,32 @@ func TestToleratedFailures(t *testing.T) {
 		{"stalled downloads are no outage", "a b:fetch-stalls c:fetch-stalls blob-on=a", 0, 0},
 		{"a lagging node vouches for no replica", "a b c lagging", 1, 0},
 	} {
-		if s := summarize(t, c.nodes); s.CanFail != c.pushes || s.PullsCanFail != c.pulls {
-			t.Errorf("%s: with %q, pushes tolerate %d failures and pulls %d, want %d and %d",
-				c.rule, c.nodes, s.CanFail, s.PullsCanFail, c.pushes, c.pulls)
+		if s := summarize(t, c.nodes); s.CanFail != c.pushes || s.LayersCanFail != c.pulls {
+			t.Errorf("%s: with %q, pushes tolerate %d failures and layers %d, want %d and %d",
+				c.rule, c.nodes, s.CanFail, s.LayersCanFail, c.pushes, c.pulls)
+		}
+	}
+}
+
+func TestPullsNeedAMajorityOfTheVoters(t *testing.T) {
+	for _, c := range []struct {
+		rule, nodes string
+		want        int
+	}{
+		{"a single node has none to spare", "a", 0},
+		{"three nodes tolerate one failure", "a b c", 1},
+		{"five nodes tolerate two", "a b c d e", 2},
+		{"a dead voter uses one up", "a b c:down", 0},
+		{"two dead voters stop pulls", "a b:down c:down", -1},
+		{"more dead voters stop them no further", "a b:down c:down d:down e:down", -1},
+		{"a node without a vote doesn't help", "a b c d:nonvoter e:nonvoter", 1},
+		{"a voter that can't write still vouches", "a b:full,starting c:read-only,starting", 1},
+		{"a voter that can write, but doesn't vote, doesn't", "a b c:starting", 0},
+		{"the layers can run out first", "a b c blob-on=a", 0},
+		{"stopping nodes are no outage", "a:stopping b:stopping c:stopping", 0},
+	} {
+		if got := summarize(t, c.nodes).PullsCanFail; got != c.want {
+			t.Errorf("%s: with %q, pulls tolerate %d failures, want %d", c.rule, c.nodes, got, c.want)
 		}
 	}
 }
@@ -65,10 +88,10 @@ func TestToleratedFailures(t *testing.T) {
 func TestOutlookOfZones(t *testing.T) {
 	for nodes, want := range map[string][]ZoneOutlook{
 		"a b c":                         nil,
-		"a:zone=x b:zone=x c:zone=x":    {{"x", false, false}},
-		"a:zone=y b:zone=y c:zone=x":    {{"x", true, true}, {"y", false, true}},
-		"a:zone=x b:zone=y c:down":      {{"x", false, true}, {"y", false, true}},
-		"a:zone=x b:zone=y c blob-on=a": {{"x", true, false}, {"y", true, true}},
+		"a:zone=x b:zone=x c:zone=x":    {{"x", false, false, false}},
+		"a:zone=y b:zone=y c:zone=x":    {{"x", true, true, true}, {"y", false, false, true}},
+		"a:zone=x b:zone=y c:down":      {{"x", false, false, true}, {"y", false, false, true}},
+		"a:zone=x b:zone=y c blob-on=a": {{"x", true, false, false}, {"y", true, true, true}},
 	} {
 		if got := summarize(t, nodes).Zones; !slices.Equal(got, want) {
 			t.Errorf("the effect of losing each zone of %q = %v, want %v", nodes, got, want)

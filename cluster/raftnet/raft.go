@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"slices"
 	"sync"
@@ -523,4 +524,20 @@ func (r *Raft) LastVisible(index uint64) uint64 {
 	}
 
 	return applied
+}
+
+// EntriesAfter yields the entries of this node's log that follow the given index, whether or not they are committed. It
+// stops after an entry that can't be read.
+func (r *Raft) EntriesAfter(index uint64) iter.Seq2[*raft.Log, error] {
+	return func(yield func(*raft.Log, error) bool) {
+		last := r.LastIndex()
+
+		for i := index + 1; i <= last; i++ {
+			entry := new(raft.Log)
+			err := r.cache.GetLog(i, entry)
+			if !yield(entry, err) || err != nil {
+				return
+			}
+		}
+	}
 }

@@ -50,7 +50,7 @@ var (
 		"pier cluster acme":    "renew",
 		"pier backup":          "restore verify",
 		"pier storage bucket":  "pause set sync",
-		"pier cluster":         "ca compact drain ok-to-stop set status transfer undrain",
+		"pier cluster":         "ca compact drain ok-to-stop serve-stale set status transfer undrain",
 		"pier cluster invite":  "add rm",
 		"pier cluster secret":  "status",
 		"pier group":           "add rm",

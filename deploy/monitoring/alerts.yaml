@@ -50,8 +50,10 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The cluster has no leader, so pushes fail and tags may be old.
-          remedy: Start the nodes that are down. If half of them are lost, run `pier cluster recover --dry-run`.
+          summary: The cluster has no leader, so pushes and pulls fail.
+          remedy: >-
+            Start the nodes that are down. To serve pulls meanwhile, run `pier cluster serve-stale` on a node that is up.
+            If half of the nodes are lost, run `pier cluster recover --dry-run`.
           runbook: docs/runbooks/lost-quorum.md#symptoms
 
       # Only a node that knows its cluster exports pier_cluster_replicas. Any other node would hide the outage.
@@ -79,7 +81,7 @@ groups:
 
       - alert: PierLayersUnavailable
         expr: >-
-          max by (job) (pier_tolerated_node_failures{operation="pull"} and on (job, instance) pier_cluster_replicas) < 0
+          max by (job) (pier_tolerated_node_failures{operation="stale-pull"} and on (job, instance) pier_cluster_replicas) < 0
           or ignoring (alertname) pier:held_alerts{alertname="PierLayersUnavailable"}
         for: 1m
         labels: {severity: critical}

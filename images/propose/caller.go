@@ -20,6 +20,8 @@ type Caller struct {
 	Source string
 	// Permissions gives access to the caller's permissions. It must not be nil.
 	Permissions Permissions
+	// IsOperator is set if the request has come through the control socket, which works without a quorum.
+	IsOperator bool
 	// Relayed is set if another node has authorized the request and forwarded it here. The forwarding node is then
 	// responsible for checking for a majority, for turning to other nodes if a disk is full or a manifest is damaged,
 	// and for retrying after fsm.ErrAccessChanged.

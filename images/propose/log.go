@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"pier/fsm"
@@ -34,6 +33,17 @@ type Log interface {
 	// cluster.ErrBehind.
 	Current(ctx context.Context) error
 
+	// CurrentAtStandstill is for a read whose Current has failed with cause. It returns nil if no node can write, and a
+	// majority confirms that the local state is current nevertheless. See cluster.Cluster.ReadAtStandstill.
+	CurrentAtStandstill(ctx context.Context, cause error, affects func(cmd []byte) bool) error
+
+	// AwaitLease returns nil if this node may answer a client from its own state, and waits out an election for that. Its
+	// errors are those of Current.
+	AwaitLease(ctx context.Context) error
+
+	// ServesStale reports whether the operator lets this node answer from a state that may be outdated.
+	ServesStale() bool
+
 	// Leading reports whether this node is the leader.
 	Leading() bool
 
@@ -44,9 +54,8 @@ type Log interface {
 // GuardedLog accesses a Log on behalf of a Caller, and authorizes the caller again whenever permissions may have
 // changed. It is safe for concurrent use.
 type GuardedLog struct {
-	log      Log
-	turns    limits.Pool // lets each client make one costly change at a time
-	caughtUp atomic.Bool // whether the local state has been up to date at least once since the node started
+	log   Log
+	turns limits.Pool // lets each client make one costly change at a time
 }
 
 // ContentFunc is like GuardedLog.ProposeIf, but also accepts the commands that add content to a repository.
@@ -64,6 +73,9 @@ func NewGuardedLog(log Log) (*GuardedLog, ContentFunc) {
 
 // Leaderless calls Log.Leaderless.
 func (g *GuardedLog) Leaderless() time.Duration { return g.log.Leaderless() }
+
+// AwaitLease calls Log.AwaitLease.
+func (g *GuardedLog) AwaitLease(ctx context.Context) error { return g.log.AwaitLease(ctx) }
 
 // Propose makes a change on behalf of the caller and returns its result. A client's costly changes take turns, and can
 // fail with the errors of limits.Pool. It continues even if ctx is canceled, but it returns late.ErrAbandoned instead

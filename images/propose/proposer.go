@@ -33,8 +33,8 @@ type Proposer struct {
 
 // Propose appends cmd to the Raft log and returns its result. How long it waits depends on the command:
 //   - For most commands, it waits until this node has applied the command.
-//   - For a deletion or a revocation of access, it also waits a limited time for all live nodes, because each node
-//     authorizes and serves reads by digest from its own state.
+//   - For a deletion, it also waits a limited time for all live nodes, because each node serves reads by digest from
+//     its own state. So it does for a revocation of access, unless the request waits at its end; see Revocations.
 //   - For a push, it waits only for the commit, because a node that can't find a layer or manifest catches up before it
 //     responds.
 //
@@ -87,7 +87,10 @@ func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command
 		return nil, err
 	}
 
-	if traits.Has(fsm.WaitsForAllNodes) {
+	if traits.Has(fsm.Revokes) && NoteRevocation(ctx) {
+		return result, nil
+	}
+	if traits.Has(fsm.WaitsForAllNodes | fsm.Revokes) {
 		_ = p.Cluster.WaitAppliedEverywhere(ctx, index) // The command has succeeded even if some nodes lag behind.
 	}
 	return result, nil
@@ -150,14 +153,35 @@ func (p *Proposer) Current(ctx context.Context) error {
 	return readError(p.Cluster.ReadIndex(ctx))
 }
 
+// CurrentAtStandstill calls cluster.Cluster.ReadAtStandstill.
+func (p *Proposer) CurrentAtStandstill(ctx context.Context, cause error, affects func(cmd []byte) bool) error {
+	err := p.Cluster.ReadAtStandstill(ctx, cause, affects)
+	if cluster.RelayTarget(err) != "" {
+		return readError(err)
+	}
+	return err
+}
+
+// AwaitLease calls cluster.Cluster.AwaitLease. Its errors match model.ErrUnavailable, unless this node was removed.
+func (p *Proposer) AwaitLease(ctx context.Context) error {
+	err := p.Cluster.AwaitLease(ctx)
+	if cluster.RelayTarget(err) != "" {
+		return readError(err)
+	}
+	return err
+}
+
+// ServesStale reports whether the operator lets this node answer from a state that may be outdated.
+func (p *Proposer) ServesStale() bool { return p.Cluster.ServesStale() }
+
 // Leading reports whether this node is the leader.
 func (p *Proposer) Leading() bool { return p.Cluster.Role() == "leader" }
 
 // Leaderless returns how long this node has been without a leader, or 0 if it has a leader.
 func (p *Proposer) Leaderless() time.Duration { return p.Cluster.Leaderless() }
 
-// readError converts the errors of cluster.ReadIndex to model.ErrUnavailable, which lets some reads fall back to the
-// local state. A removed node must not serve its outdated state, so cluster.ErrNotMember is returned unchanged.
+// readError converts the errors of cluster.ReadIndex to model.ErrUnavailable, for which the operator may let reads fall
+// back to the local state. A removed node must never serve its state, so cluster.ErrNotMember is returned unchanged.
 func readError(err error) error {
 	switch {
 	case disk.IsRefused(err), errors.Is(err, disk.ErrHangs):

@@ -14,6 +14,10 @@ const MajorityRemedy = "check the network between the nodes, because the others 
 	"run `pier cluster recover` on the one left with the newest state (`--dry-run` shows it), " +
 	"and `pier cluster rejoin` on the others"
 
+// StaleRemedy names the switch that brings pulls back on a node that can't prove that its state is current.
+const StaleRemedy = "to serve pulls from this node meanwhile, with tags and permissions that may be outdated, " +
+	"run `pier cluster serve-stale` on it"
+
 // ErrNoQuorum means that a node can't get the agreement of a majority of the voters.
 var ErrNoQuorum = errors.New("this node reaches no majority of the cluster")
 

@@ -52,3 +52,14 @@ const (
 	StaleNoQuorum = "no-quorum"
 	StaleBehind   = "behind"
 )
+
+// HeaderRevocation lets a client of the admin API wait once for several changes that take access away. With the value
+// RevocationPending, a request asks the node not to wait for the other nodes. If the call has taken access away, the
+// response has the same value if the client must still wait, and RevocationHolds if the node has waited after all.
+const HeaderRevocation = "Pier-Revocation"
+
+// These are the values of HeaderRevocation.
+const (
+	RevocationPending = "pending"
+	RevocationHolds   = "holds"
+)

@@ -1,5 +1,7 @@
 package model
 
+import "time"
+
 // NodeID is a node's ID in Raft. A node chooses it at its first start, and again after `pier cluster rejoin`.
 type NodeID string
 
@@ -31,3 +33,7 @@ type Node struct {
 	Up    bool `msgpack:"-"`
 	Votes bool `msgpack:"-"`
 }
+
+// LeaseTime is how long a node may answer clients after it has last proved that its state is current. It must be the
+// same on all nodes, because a revocation waits that long for the nodes that it can't reach.
+const LeaseTime = 15 * time.Second

@@ -24,7 +24,7 @@ const (
 // AddToken creates a personal token for the caller, and returns it with its secret, of which only a hash is stored.
 // It returns fsm.ErrPrincipalUnknown if the caller's account has no record.
 func (a *Accounts) AddToken(ctx context.Context, s Session, in client.TokenRequest) (fsm.PersonalToken, string, error) {
-	snapshot, err := s.Snapshot(ctx, propose.SinceStart)
+	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {
 		return fsm.PersonalToken{}, "", err
 	}

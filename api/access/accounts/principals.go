@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
@@ -39,7 +40,7 @@ func (a *Accounts) replacePrincipal(
 		return a.errNoPrincipal(name)
 	}
 
-	generation := principal.Generation
+	before := principal
 	principal.Former = 0
 	if err := change(&principal); errors.As(err, new(*images.RequestError)) {
 		return err
@@ -53,8 +54,29 @@ func (a *Accounts) replacePrincipal(
 		}
 	}
 
-	_, err := s.Propose(ctx, fsm.PutPrincipal{Principal: principal, Expected: generation})
+	if !losesAccess(before, principal) {
+		ctx = propose.TakesNothingAway(ctx)
+	}
+
+	_, err := s.Propose(ctx, fsm.PutPrincipal{Principal: principal, Expected: before.Generation})
 	return err
+}
+
+// losesAccess reports whether a change of an account may end a way to log in, or a permission. It is false only if the
+// change does nothing but enable the account, extend its lifetime or add groups.
+func losesAccess(before, after fsm.Principal) bool {
+	isLeft := func(group string) bool { return !slices.Contains(after.Groups, group) }
+	leavesGroup := slices.ContainsFunc(before.Groups, isLeft)
+	if leavesGroup || (after.Disabled && !before.Disabled) || outlasts(before.Expires, after.Expires) {
+		return true
+	}
+
+	after.Groups = before.Groups
+	after.Disabled = before.Disabled
+	after.Locked = before.Locked
+	after.Expires = before.Expires
+	after.Former = before.Former
+	return !reflect.DeepEqual(before, after)
 }
 
 // FindPrincipal returns the user or robot with the given name, and reports whether it exists.

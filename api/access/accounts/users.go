@@ -42,7 +42,11 @@ func (a *Accounts) AddUser(ctx context.Context, s Session, in client.UserRequest
 		return false, err
 	}
 
+	// The first user closes the registry, which takes access away from everybody else.
 	added, _ := result.(fsm.PrincipalResult)
+	if added.First {
+		propose.NoteRevocation(ctx)
+	}
 	return added.First, nil
 }
 

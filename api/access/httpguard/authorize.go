@@ -23,8 +23,8 @@ var errNoSession = errors.New("the request was not authorized for this operation
 type Session struct {
 	// Request holds the request's ID and resource limits.
 	Request *request.Info
-	// Stale holds the error that made Wait fall back on the local state because it couldn't reach a quorum. It is nil
-	// if that hasn't happened.
+	// Stale holds the error that made Wait fall back on a state that may be outdated. It is nil if that hasn't
+	// happened.
 	Stale error
 	// Scanning is set if the request says that it is part of a scan. See propose.Caller.
 	Scanning bool

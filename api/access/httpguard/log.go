@@ -1,25 +1,47 @@
 package httpguard
 
 import (
+	"cmp"
 	"context"
 
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/oci"
 )
 
 // Wait blocks until this node's state is as fresh as requested, and then authorizes the request again. It returns
-// ErrLogin if the caller has lost the permission, and model.ErrUnavailable if propose.Latest was requested but the
-// cluster has no quorum.
+// ErrLogin if the caller has lost the permission, and otherwise the errors of [propose.GuardedLog.Wait].
 func (s *Session) Wait(ctx context.Context, freshness propose.Freshness) error {
 	if s.control == nil {
 		return errNoSession
 	}
 
 	stale, err := s.control.log.Wait(ctx, s.Who(), freshness)
-	if stale != nil {
-		s.Stale = stale
+	s.Stale = cmp.Or(stale, s.Stale)
+	return err
+}
+
+// AwaitLease returns nil if this node may answer the session from its own state. It is for requests that didn't pass
+// this node's own check when they began, or that last indefinitely. See [propose.Log.AwaitLease] for its errors.
+func (s *Session) AwaitLease(ctx context.Context) error {
+	if s.control == nil {
+		return errNoSession
+	}
+	if s.IsOperator() {
+		return nil
 	}
 
+	return s.control.log.AwaitLease(ctx)
+}
+
+// WaitForTags is like Wait, for listing a repository's tags or referrers. See [propose.GuardedLog.WaitForTags].
+func (s *Session) WaitForTags(ctx context.Context, repo oci.Repo) error {
+	if s.control == nil {
+		return errNoSession
+	}
+
+	stale, err := s.control.log.WaitForTags(ctx, s.Who(), repo, "")
+	s.Stale = cmp.Or(stale, s.Stale)
 	return err
 }
 
@@ -71,6 +93,7 @@ func (s *Session) currentSnapshot() (*Snapshot, error) {
 // Who returns the session's caller in the form that the functions of package images expect.
 func (s *Session) Who() propose.Caller {
 	caller := propose.Caller{Name: s.caller.Name, Permissions: rights{s}, Relayed: s.relayed, Scanning: s.Scanning}
+	caller.IsOperator = s.IsOperator()
 	if s.Request != nil {
 		caller.Source = s.Request.Source
 		caller.Request = s.Request

@@ -139,7 +139,7 @@ func TestFindingsAreTranslatedFromTheirValues(t *testing.T) {
 // terminalOnly matches the commands whose work no page can do. Adding the first user is one of them.
 var terminalOnly = regexp.MustCompile(`pier (apply|backup|doctor|init|setup|storage|audit events|scan run|` +
 	`access (enable|provider)|image in-use set|webhook set --header-file|user add( NAME|\x60)|` +
-	`cluster (acme|compact|finalize|invite\x60|recover|rejoin|remove|secret))`)
+	`cluster (acme|compact|finalize|invite\x60|recover|rejoin|remove|secret|serve-stale))`)
 
 // The Korean locale lists the messages that pages are known to show, including all findings of the doctor.
 func TestPagesRecommendNoCommandForWhatTheyCanDo(t *testing.T) {

@@ -37,6 +37,8 @@ type Session struct {
 	isClient bool
 	// stale holds the latest argument of NoteStale, as a string.
 	stale atomic.Value
+	// revocationPending is true while the command has taken access away, and hasn't waited for all nodes yet.
+	revocationPending atomic.Bool
 	// Warn prints a warning on standard error, unless the same warning was printed before.
 	Warn func(text string)
 }
@@ -65,7 +67,7 @@ func (s *Session) prepare(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	cmd.RunE = s.doubtStaleMisses(cmd.RunE)
+	cmd.RunE = s.awaitRevocations(s.doubtStaleMisses(cmd.RunE))
 	if s.isLastLogin {
 		cmd.RunE = s.explainLastLogin(cmd.RunE)
 	}
@@ -198,6 +200,8 @@ func (s *Session) Client() *client.Client {
 		Warn:        s.Warn,
 		NoteStale:   s.NoteStale,
 		ReadTimeout: readTimeout,
+
+		NoteRevocation: s.revocationPending.Store,
 	})
 }
 

@@ -130,7 +130,8 @@ func (c *checker) causeOfRefusal(step string, refusal client.Error) string {
 
 	switch {
 	case refusal.NoQuorum:
-		return "the cluster has no quorum; start the nodes that are down, or check the network between them"
+		return "the cluster has no quorum; start the nodes that are down, or check the network between them; " +
+			"until then, `pier cluster serve-stale` lets a node serve pulls"
 	case refusal.Status == http.StatusUpgradeRequired:
 		return "the nodes don't see HTTPS; a proxy must send X-Forwarded-Proto, and be listed in trusted-proxies"
 	case refusal.Rule == "signers":

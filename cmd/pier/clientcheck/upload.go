@@ -59,13 +59,13 @@ func (c *checker) sendUpload(ctx context.Context) (string, error) {
 }
 
 // checkQuorum asks for the manifest, as BuildKit does before a push. A node accepts uploads for ten seconds after it
-// has lost its quorum, although it couldn't commit them, but it warns at once that a tag may be outdated.
+// has lost its quorum, although it couldn't commit them, but it refuses a tag, or warns that it may be outdated.
 func (c *checker) checkQuorum(ctx context.Context) error {
 	manifest := c.manifestRequest(c.Reference)
 	manifest.method = http.MethodHead
 
 	_, err := c.send(ctx, manifest)
-	if errors.Is(err, client.ErrUnreachable) {
+	if errors.Is(err, client.ErrUnreachable) || errors.Is(err, model.ErrNoQuorum) {
 		return err
 	}
 

@@ -39,6 +39,7 @@ type Config struct {
 	InitialSecretFile string
 	Zone              string
 	Voter             bool
+	ServeStale        bool
 	Capacity          Capacity
 	Replicas          int
 	WriteQuorum       int

@@ -53,6 +53,8 @@ func (c *Config) clusterSection() Section {
 				"file to copy the cluster secret from until the node has joined a cluster"},
 			{"max-voters", &c.MaxVoters, "maximum number of voting nodes; the other nodes still serve clients"},
 			{"raft-timeout", &c.RaftTimeout, "time without a heartbeat after which a new leader is elected"},
+			{"serve-stale", &c.ServeStale,
+				"serve pulls without a quorum, although tags may be outdated and permissions revoked"},
 		},
 		Note: "If `--cluster-advertise` isn't set, other nodes connect to the `--cluster-listen` address. If\n" +
 			"`--cluster-secret-file` isn't set, the secret is stored in `cluster.secret` in the data directory.\n" +

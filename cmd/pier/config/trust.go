@@ -9,7 +9,7 @@ var trustSettings = []string{
 	"join", "cluster-secret-file", "initial-secret-file", "blob-source-identity",
 	"tls", "tls-cert", "tls-key", "tls-client-ca", "acme-directory", "acme-ca-file", "hostnames", "public-url",
 	"open", "admin-user", "admin-password-file", "insecure-http", "token-ttl",
-	"trusted-proxies", "cors-origins", "metrics-public", "credential-helper",
+	"trusted-proxies", "cors-origins", "metrics-public", "credential-helper", "serve-stale",
 }
 
 // TrustSettings returns the values that `pier access inventory` shows for this node, keyed by the setting's name.

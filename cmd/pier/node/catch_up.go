@@ -20,7 +20,8 @@ import (
 // restarting or replacing one node at a time loses no image.
 //
 // A node is ready once it has caught up, however long that takes. Kubernetes also routes clients by that probe, so
-// there is one exception: a node stands in if it finds no majority, or another node is catching up too.
+// there is one exception: a node stands in if another node is catching up too, or if it finds no majority and may serve
+// pulls nevertheless.
 //
 // The exception doesn't apply to a node that is behind: one that started with an empty disk, and has never caught up.
 // Only such a node also waits for the other nodes, because the cluster may have lost a disk. A file records that the
@@ -108,7 +109,8 @@ func (p *parts) checkRestart() error {
 	}
 
 	mayStandIn := !c.behind || catchUpErr == nil || errors.Is(catchUpErr, health.ErrSilentMember)
-	if standsIn := mayStandIn && time.Since(c.spared) >= delay; standsIn {
+	isOnOperatorsWord := p.cluster.ServesStale() && p.cluster.Leaderless() >= cluster.ElectionTimeout
+	if standsIn := mayStandIn && (time.Since(c.spared) >= delay || isOnOperatorsWord); standsIn {
 		return nil
 	}
 

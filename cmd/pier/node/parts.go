@@ -96,6 +96,8 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 		Capacity: p.disks.capacity,
 		NonVoter: !p.cfg.Voter,
 
+		ServeStale: p.cfg.ServeStale,
+
 		Listen:      p.cfg.ClusterListen,
 		Advertise:   p.cfg.ClusterAdvertise,
 		API:         cluster.Reachable(n.Address(), p.cfg.ClusterAdvertise),
@@ -159,6 +161,7 @@ func (p *parts) apiConfig(n *Node) api.Config {
 		Version:     p.opts.Version,
 
 		Ready:         p.ready,
+		CheckLease:    p.cluster.CheckLease,
 		CaughtUp:      p.checkRestart,
 		HasReadyPeer:  p.cluster.HasReadyPeer,
 		ShedsClients:  p.cluster.ShedsClients,

@@ -372,12 +372,12 @@ func cluster() html.Cluster {
 		},
 	}}
 	c.Status = client.Status{
-		TakesPushes:  true,
-		CanFail:      2,
-		PullsCanFail: 4,
-		Replicas:     5,
-		Room:         11 << 30,
-		Nodes:        healthyNodes("alder", "birch", "cedar", "elm", "fir"),
+		TakesPushes:   true,
+		CanFail:       2,
+		LayersCanFail: 4,
+		Replicas:      5,
+		Room:          11 << 30,
+		Nodes:         healthyNodes("alder", "birch", "cedar", "elm", "fir"),
 	}
 	c.Nodes[0].Role = "leader"
 	c.Nodes[3].BlobsMissing = 1238

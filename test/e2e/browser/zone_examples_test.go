@@ -14,7 +14,7 @@ func zonedCluster() html.Cluster {
 	status := client.Status{
 		TakesPushes:     true,
 		CanFail:         2,
-		PullsCanFail:    2,
+		LayersCanFail:   2,
 		Replicas:        3,
 		Room:            820 << 30,
 		Copying:         &client.Copying{Missing: 1238, MissingBytes: 41 << 30, Surplus: 1238, Percent: 96},
@@ -51,7 +51,7 @@ func clusterWithBucket() html.Cluster {
 		nodes[i].CacheBytes = int64(140+i) << 30
 	}
 
-	status := client.Status{Healthy: true, TakesPushes: true, CanFail: 1, PullsCanFail: 2, Replicas: 3, Nodes: nodes}
+	status := client.Status{Healthy: true, TakesPushes: true, CanFail: 1, LayersCanFail: 2, Replicas: 3, Nodes: nodes}
 	bucket := client.Bucket{
 		BucketLocation: client.BucketLocation{URL: "s3://images/pier"},
 		Mode:           "active",

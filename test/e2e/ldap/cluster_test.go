@@ -403,12 +403,14 @@ func TestOutageAffectsOnlyDirectoryLogins(t *testing.T) {
 	}
 }
 
-// The last running node still checks logins against the LDAP directory, although it has no quorum. The test isn't
-// parallel, because a process that another test forks would briefly hold the ports of the stopped nodes.
+// On the operator's word, the last running node checks logins against the LDAP directory without a quorum. The test
+// isn't parallel, because a process that another test forks would briefly hold the ports of the stopped nodes.
 func TestLDAPLoginWorksWithoutQuorum(t *testing.T) {
 	g := startRegistry(t)
 	g.Nodes[0].Kill()
 	g.Nodes[1].Kill()
+	g.Must(client.ServeStale.Run(t.Context(), g.Nodes[2].Control(), client.ServeStaleRequest{}))
+
 	for name, want := range map[string]int{"dora": 200, "carol": 403, "nobody": 401} {
 		if got := g.pull(g.Nodes[2], basic(name)); got != want {
 			t.Errorf("status of a pull by %s from the last node = %d, want %d", name, got, want)

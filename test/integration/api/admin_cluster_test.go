@@ -54,9 +54,9 @@ func (c *recordingCluster) Leave(ctx context.Context, _ client.LeaveRequest) err
 	return c.err
 }
 
-func (c *recordingCluster) Remove(_ context.Context, r client.RemoveRequest) error {
+func (c *recordingCluster) Remove(_ context.Context, r client.RemoveRequest) (string, error) {
 	c.heard = r
-	return c.err
+	return "", c.err
 }
 
 func (c *recordingCluster) Drain(_ context.Context, r client.DrainRequest) error {

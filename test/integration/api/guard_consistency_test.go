@@ -304,16 +304,16 @@ func TestRequestsAreReauthorizedAfterTheNodeCatchesUp(t *testing.T) {
 		f.Must(n.Log.Propose(t.Context(), fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "a"}}))
 
 		n.Log.SetAlone(true)
-		if err := cutOff.Wait(t.Context(), propose.SinceStart); !errors.Is(err, httpguard.ErrLogin) {
+		n.Log.ServeStale()
+		if err := cutOff.Wait(t.Context(), propose.LatestOrStale); !errors.Is(err, httpguard.ErrLogin) {
 			t.Errorf("Wait without a quorum after the revocation = %v, want ErrLogin", err)
 		}
 		n.Log.SetAlone(false)
 
-		// Only the first request has to wait for the node to catch up with the log, but both must notice the revocation.
-		if err := other.Wait(t.Context(), propose.SinceStart); !errors.Is(err, httpguard.ErrLogin) {
+		if err := other.Wait(t.Context(), propose.Latest); !errors.Is(err, httpguard.ErrLogin) {
 			t.Errorf("Wait of the first request after the revocation = %v, want ErrLogin", err)
 		}
-		if err := early.Wait(t.Context(), propose.SinceStart); !errors.Is(err, httpguard.ErrLogin) {
+		if err := early.Wait(t.Context(), propose.Latest); !errors.Is(err, httpguard.ErrLogin) {
 			t.Errorf("Wait of the second request after the revocation = %v, want ErrLogin", err)
 		}
 	})

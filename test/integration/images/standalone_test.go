@@ -146,6 +146,13 @@ func (*onlyNode) Current(context.Context) error { return nil }
 func (*onlyNode) Leading() bool                 { return true }
 func (*onlyNode) Leaderless() time.Duration     { return 0 }
 
+func (*onlyNode) AwaitLease(context.Context) error { return nil }
+func (*onlyNode) ServesStale() bool                { return false }
+
+func (*onlyNode) CurrentAtStandstill(_ context.Context, cause error, _ func([]byte) bool) error {
+	return cause
+}
+
 func (*onlyNode) ID() model.NodeID             { return "only" }
 func (*onlyNode) Transport() http.RoundTripper { return nil }
 func (n *onlyNode) Nodes() []model.Node        { return []model.Node{{ID: n.ID(), Capacity: 1, Up: true}} }

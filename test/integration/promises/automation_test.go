@@ -77,12 +77,13 @@ func TestNodeWaitsForItsLayers(t *testing.T) {
 				t.Error("the lagging node didn't log that it isn't ready for the next restart, want that message")
 			}
 
-			// Only a node that started empty stays unready after a restart without a majority.
+			// Without a majority, only a node that started empty stays unready although it may serve a stale state.
 			for _, each := range c.Nodes {
 				each.Kill()
 			}
 			x.Start()
 			time.Sleep(70 * time.Second)
+			serveStale(c, x)
 			if isEmpty {
 				wantRestartProbeFailure(t, x, "leader")
 			} else {
@@ -133,6 +134,7 @@ func TestNodeWithAnEmptyBlobStoreStaysUnreadyWithoutALeader(t *testing.T) {
 		c.Must(os.RemoveAll(filepath.Join(x.Dir, "blobs")))
 		x.Start()
 		time.Sleep(70 * time.Second)
+		serveStale(c, x)
 		wantRestartProbeFailure(t, x, "leader")
 
 		c.Nodes[1].Start()

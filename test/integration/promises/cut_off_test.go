@@ -59,7 +59,7 @@ func checkPushConnectionsAreClosed(t *testing.T, flags string) {
 		{"GET", relayed, 408, true},
 		{"PUT", own + "?digest=" + unknown, 408, true},
 		{"PUT", manifests + "new", 408, true},
-		{"GET", manifests + "latest", 200, false},
+		{"GET", manifests + "latest", 503, true},
 	} {
 		resp, _, err := lone.Do(want.method, want.path, nil)
 		c.Must(err)

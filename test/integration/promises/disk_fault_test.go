@@ -94,7 +94,7 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 		_, err := client.AddUser.Do(t.Context(), c.Others(x)[0].Control(),
 			client.UserRequest{Name: "root", Password: "long-password"})
 		c.Must(err)
-		_, _, err = x.Want(http.StatusServiceUnavailable, "GET", "/v2/team/app/manifests/1", nil)
+		_, _, err = x.Want(http.StatusUnauthorized, "GET", "/v2/team/app/manifests/1", nil)
 		c.Must(err)
 		_, err = client.AddGrant.Do(t.Context(), c.Others(x)[0].Control(),
 			client.Grant{Subject: "anonymous", Right: "pull", Pattern: "team/*"})

@@ -17,7 +17,7 @@ import (
 )
 
 // For seven seconds, no node reaches another, so none can be elected. Clients still reach all nodes. Each kind of
-// request in a push waits for the new leader, on every node and without a retry. Pulls by tag don't wait that long.
+// request in a push waits for the new leader, on every node and without a retry. So do pulls by tag.
 func TestLongElectionFailsNoPush(t *testing.T) {
 	const election = 7 * time.Second
 
@@ -53,7 +53,11 @@ func TestLongElectionFailsNoPush(t *testing.T) {
 			clients.Go(push)
 		}
 		for _, x := range c.Nodes {
-			clients.Go(func() { wantStaleTag(t, x, known) })
+			clients.Go(func() {
+				if _, _, err := x.Want(http.StatusOK, http.MethodGet, "/v2/"+known.Repo+"/manifests/"+known.Tag, nil); err != nil {
+					t.Errorf("a pull by tag through %s during the election = %v, want success", x.Name, err)
+				}
+			})
 		}
 
 		time.Sleep(election)

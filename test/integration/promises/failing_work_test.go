@@ -12,6 +12,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
+	"pier/cluster"
+	"pier/cmd/pier/config"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
@@ -282,7 +284,9 @@ func TestExplainedOutageStaysAnOutage(t *testing.T) {
 	tier.Full(t)
 
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.StartWith(t, 3, harness.Options{EndsBroken: true})
+		// A leader without leases takes no forwarded pushes, so those through the halted node fail.
+		withoutLeases := func(x *harness.Node, _ *config.Config) { x.Level = cluster.LeaseLevel - 1 }
+		c := harness.StartWith(t, 3, harness.Options{EndsBroken: true, Configure: withoutLeases})
 		halted := c.Follower()
 		halted.SetBug(true)
 		c.Leader().TriggerBug()

@@ -1,6 +1,7 @@
 package promises
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -171,7 +172,10 @@ func TestRecoveryAfterARollbackDoesNotFinalizeTheUpgradeEarly(t *testing.T) {
 
 func TestFindingsAreAnnouncedOnlyOnceTheUpgradeIsFinalized(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := startPreviousVersion(t, 1)
+		const levelWithoutFindings = 4
+		c := harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) {
+			x.Level = cmp.Or(x.Level, levelWithoutFindings)
+		})
 		x := c.Nodes[0]
 		restartWithLevel(c, fsm.Level, x)
 

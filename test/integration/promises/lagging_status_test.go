@@ -38,9 +38,9 @@ func TestStatusCountsThePushThatANodeHasMissed(t *testing.T) {
 			for _, x := range c.Others(leader) {
 				status, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{})
 				c.Must(err)
-				if status.PullsCanFail > 1 {
+				if status.LayersCanFail > 1 {
 					t.Errorf("%s says that pulls survive %d failures while %s lags, want at most 1",
-						x.Name, status.PullsCanFail, lagging.Name)
+						x.Name, status.LayersCanFail, lagging.Name)
 				}
 			}
 			lagging.Disk.Free()

@@ -19,8 +19,8 @@ import (
 	"pier/test/kit/tier"
 )
 
-// A node on the minority side of a partition must serve pulls by digest, add a Warning header to tags that may be
-// stale, and refuse writes with a Retry-After header. It must catch up when the partition heals.
+// On the operator's word, a node on the minority side of a partition must serve pulls, add a Warning header to tags,
+// and refuse writes with a Retry-After header. It must catch up when the partition heals.
 func TestCutOffLeaderServesPullsAndRefusesWrites(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) { testMinority(t, (*harness.Cluster).Leader) })
 }
@@ -46,6 +46,7 @@ func testMinority(t *testing.T, choose func(*harness.Cluster) *harness.Node) {
 	}
 
 	c.Must(lone.PullDigests(before))
+	serveStale(c, lone)
 	wantStaleTag(t, lone, before)
 	for _, path := range []string{"/v2/team/app/tags/list", "/v2/_catalog"} {
 		_, response, err := lone.Want(http.StatusOK, http.MethodGet, path, nil)
@@ -87,7 +88,7 @@ func wantStaleTag(t *testing.T, x *harness.Node, img harness.Image) {
 	}
 }
 
-// A node without a quorum fetches the layers that it lacks from a node that it can reach.
+// A node that serves a stale state fetches the layers that it lacks from a node that it can reach.
 func TestPullByDigestFetchesLayersWithoutAQuorum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.StartWithFlags(t, "", "", "", "", "--capacity=0")
@@ -103,6 +104,7 @@ func TestPullByDigestFetchesLayersWithoutAQuorum(t *testing.T) {
 		storage[1].Kill()
 		time.Sleep(20 * time.Second)
 
+		serveStale(c, cache)
 		wantStaleTag(t, cache, img)
 		if cache.Holds(digest.FromBytes(largestLayer(img))) {
 			t.Error("the node without storage holds the layer before the pull, want it to need another node")

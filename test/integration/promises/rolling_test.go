@@ -126,8 +126,8 @@ func atNewAddress(c *harness.Cluster, cluster, api string) bool {
 }
 
 // After a restart, /readyz?for=restart fails until the node has caught up, which pauses a rollout. If there is no
-// majority, the probe must pass after one minute anyway, so that pulls are routed to the node.
-func TestRestartProbeWaitsOneMinuteForAMajority(t *testing.T) {
+// majority, the probe passes only on the operator's word, so that pulls are routed to the node.
+func TestRestartProbePassesWithoutAMajorityOnlyOnTheOperatorsWord(t *testing.T) {
 	tier.Full(t)
 
 	bubble.Test(t, func(t *testing.T) {
@@ -143,10 +143,12 @@ func TestRestartProbeWaitsOneMinuteForAMajority(t *testing.T) {
 			each.Stop()
 		}
 		x.Start()
-		time.Sleep(50 * time.Second)
-		want(200, "/readyz")
+		time.Sleep(70 * time.Second)
+		want(503, "/readyz")
 		want(503, "/readyz?for=restart")
-		time.Sleep(10 * time.Second)
+
+		serveStale(c, x)
+		want(200, "/readyz")
 		want(200, "/readyz?for=restart")
 
 		x.Stop()

@@ -20,7 +20,7 @@ func TestSafetyChecksDoNotRelyOnANodeThatCannotReadLayers(t *testing.T) {
 		}
 
 		repairThird := c.Nodes[2].MakeUnreadable(images...)
-		if s := status(c, sound); s.Healthy || s.PullsCanFail != 0 || s.Outage {
+		if s := status(c, sound); s.Healthy || s.LayersCanFail != 0 || s.Outage {
 			t.Errorf("status = %+v, want a degraded cluster whose pulls work, but tolerate no failure", s)
 		}
 		if okToStop(c, "n1") {

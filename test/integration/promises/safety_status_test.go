@@ -27,8 +27,8 @@ func TestStatusReportsUnderReplicationAfterARemoval(t *testing.T) {
 		c.Must(remove(c, lost))
 
 		s := status(c, first)
-		if s.Healthy || !s.UnderReplicated || s.PullsCanFail != 0 || s.LacksLayers {
-			t.Errorf("status while layers have one replica = %+v, want unhealthy and under-replicated, with PullsCanFail 0", s)
+		if s.Healthy || !s.UnderReplicated || s.LayersCanFail != 0 || s.LacksLayers {
+			t.Errorf("status while layers have one replica = %+v, want unhealthy and under-replicated, with LayersCanFail 0", s)
 		}
 		if okToStop(c, "n1") && okToStop(c, "n2") && okToStop(c, "n3") {
 			t.Error("CheckStop approved each of n1, n2 and n3, want a refusal for a node with a layer's last replica")
@@ -40,7 +40,7 @@ func TestStatusReportsUnderReplicationAfterARemoval(t *testing.T) {
 		wantFinding(c, "too few replicas")
 
 		restart(c, "--replication-rate=0", survivors...)
-		if s := awaitReplication(c); s.PullsCanFail != 1 {
+		if s := awaitReplication(c); s.LayersCanFail != 1 {
 			t.Errorf("status after the repair = %+v, want pulls to tolerate one failure", s)
 		}
 		wantReplicas(c, images, 2)
@@ -65,7 +65,7 @@ func TestStatusIsUnhealthyWhileTheSecondZoneIsFull(t *testing.T) {
 		push(c, 3, 1000)
 		time.Sleep(15 * time.Second)
 
-		if s := status(c, c.Nodes[0]); s.Healthy || s.Zones[0].PullsSurvive || s.PullsCanFail != 2 {
+		if s := status(c, c.Nodes[0]); s.Healthy || s.Zones[0].PullsSurvive || s.LayersCanFail != 2 {
 			t.Errorf("status with all replicas in one zone = %+v, "+
 				"want unhealthy, with pulls surviving two nodes but not the zone", s)
 		}
@@ -85,8 +85,8 @@ func TestNearlyFullDiskKeepsTheClusterHealthy(t *testing.T) {
 		nearlyFill(c.Nodes[2])
 		images := push(c, 3, 1000)
 
-		if s := awaitReplication(c); s.PullsCanFail != 1 || s.CanFail != 0 {
-			t.Errorf("status while only two nodes accept layers = %+v, want PullsCanFail 1 and CanFail 0", s)
+		if s := awaitReplication(c); s.LayersCanFail != 1 || s.CanFail != 0 {
+			t.Errorf("status while only two nodes accept layers = %+v, want LayersCanFail 1 and CanFail 0", s)
 		}
 		wantReplicas(c, images, 2)
 	})
@@ -101,8 +101,8 @@ func TestPushesDontMakeTheStatusFlap(t *testing.T) {
 
 		for range 15 {
 			pushLarge(c, 1)
-			if s := status(c, c.Nodes[1]); !s.Healthy || s.CanFail != 1 || s.PullsCanFail != 2 {
-				t.Fatalf("status right after a push = %+v, want healthy with CanFail 1 and PullsCanFail 2", s)
+			if s := status(c, c.Nodes[1]); !s.Healthy || s.CanFail != 1 || s.LayersCanFail != 2 {
+				t.Fatalf("status right after a push = %+v, want healthy with CanFail 1 and LayersCanFail 2", s)
 			}
 		}
 	})
@@ -117,8 +117,8 @@ func TestSlowUploadLowersTheToleranceAtOnce(t *testing.T) {
 		awaitReplication(c)
 		pushLarge(c, 1)
 
-		if s := status(c, c.Nodes[1]); !s.Healthy || s.PullsCanFail != 0 || okToStop(c, "n1") {
-			t.Errorf("status right after the push = %+v, want healthy with PullsCanFail 0, and n1 unsafe to stop", s)
+		if s := status(c, c.Nodes[1]); !s.Healthy || s.LayersCanFail != 0 || okToStop(c, "n1") {
+			t.Errorf("status right after the push = %+v, want healthy with LayersCanFail 0, and n1 unsafe to stop", s)
 		}
 
 		time.Sleep(model.UploadGrace)

@@ -88,12 +88,15 @@ func TestUndialableNodeStandsInIfNoOtherNodeIsReady(t *testing.T) {
 		for _, other := range others {
 			other.Kill()
 		}
+		time.Sleep(5 * time.Second)
+		serveStale(c, x)
 		awaitRestartProbes(c, 30*time.Second, x)
 
 		for _, other := range others {
 			blockPort(c, other)
 			other.Start()
 		}
+		serveStale(c, others...)
 		awaitRestartProbes(c, 2*time.Minute, c.Nodes...)
 
 		c.Net.Heal()

@@ -63,15 +63,17 @@ func TestStatusMetricsAndDoctorReportZones(t *testing.T) {
 		cache.Kill()
 		s := status(c, c.Nodes[0])
 		zone := client.ZoneStatus{Name: "a", Nodes: 1, Capacity: 10e6, PushesSurvive: true, PullsSurvive: true}
-		if !s.TakesPushes || s.CanFail != 1 || s.PullsCanFail != 2 || s.Room <= 0 || s.Zones[0] != zone ||
+		zone.LayersSurvive = true
+		if !s.TakesPushes || s.CanFail != 1 || s.LayersCanFail != 2 || s.Room <= 0 || s.Zones[0] != zone ||
 			s.Nodes[0].Name != "n3" || !s.Nodes[3].NeverVotes {
-			t.Errorf("status with the cache node down = %+v, want CanFail 1, PullsCanFail 2, free space, and first the zone %+v",
-				s, zone)
+			t.Errorf("status with the cache node down = %+v, want CanFail 1, LayersCanFail 2, free space, "+
+				"and first the zone %+v", s, zone)
 		}
 		metrics, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/metrics", nil)
 		c.Must(err)
 		for _, line := range []string{
-			`pier_zone_info{zone="c"} 1`, "pier_capacity_bytes 1e+07", `pier_tolerated_node_failures{operation="pull"} 2`,
+			`pier_zone_info{zone="c"} 1`, "pier_capacity_bytes 1e+07", `pier_tolerated_node_failures{operation="pull"} 1`,
+			`pier_tolerated_node_failures{operation="stale-pull"} 2`,
 			`pier_zone_failure_tolerated{operation="push",zone="b"} 1`, "pier_cache_bytes 0",
 		} {
 			if !strings.Contains(string(metrics), line+"\n") {
@@ -80,7 +82,9 @@ func TestStatusMetricsAndDoctorReportZones(t *testing.T) {
 		}
 		page, _, err := c.Nodes[0].Want(http.StatusOK, "GET", "/-/cluster", nil)
 		c.Must(err)
-		for _, text := range []string{"If this zone fails, pushes and pulls keep working.", "non-voter", "loss of 2 of 4"} {
+		for _, text := range []string{
+			"If this zone fails, pushes and pulls keep working.", "non-voter", "Pulls tolerate the loss of 1 of 4",
+		} {
 			if !strings.Contains(string(page), text) {
 				t.Errorf("the Cluster page lacks %q", text)
 			}

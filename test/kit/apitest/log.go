@@ -28,6 +28,8 @@ type Log struct {
 	// alone is set while the node has no quorum.
 	alone      bool
 	aloneSince time.Time
+	// servesStale lets reads fall back to the local state while the node is alone.
+	servesStale atomic.Bool
 
 	// While lagging is set, the commands of other nodes wait in backlog instead of being applied.
 	lagging bool
@@ -124,6 +126,20 @@ func (l *Log) SetAlone(alone bool) {
 	l.alone = alone
 	l.aloneSince = time.Now()
 }
+
+// CurrentAtStandstill returns cause, because the disks of these nodes never fail.
+func (l *Log) CurrentAtStandstill(_ context.Context, cause error, _ func([]byte) bool) error {
+	return cause
+}
+
+// AwaitLease returns nil. A node that is alone thus behaves as in the first seconds without a quorum.
+func (l *Log) AwaitLease(context.Context) error { return nil }
+
+// ServeStale does what the setting serve-stale does.
+func (l *Log) ServeStale() { l.servesStale.Store(true) }
+
+// ServesStale reports whether ServeStale has been called.
+func (l *Log) ServesStale() bool { return l.servesStale.Load() }
 
 // Leading always returns false, so that no node runs the leader's background jobs.
 func (l *Log) Leading() bool { return false }

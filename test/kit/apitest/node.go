@@ -122,6 +122,7 @@ func (n *Node) healthyConfig() api.Config {
 		Certs:        &certs.Set{},
 		NodeStats:    func() api.NodeStats { return api.NodeStats{} },
 		Ready:        func(bool) error { return nil },
+		CheckLease:   func() error { return nil },
 		CaughtUp:     func() error { return nil },
 		HasReadyPeer: func() bool { return false },
 	}
@@ -366,8 +367,11 @@ func (p statePeers) Nodes() []model.Node {
 	return peers
 }
 
-// NoCluster is a stub of admin.Cluster without members. All methods except Status and SecretStatus panic.
+// NoCluster is a stub of admin.Cluster without members. All methods except those below panic.
 type NoCluster struct{ admin.Cluster }
+
+// AwaitRevocations returns at once, because Log applies each command on all nodes.
+func (NoCluster) AwaitRevocations(context.Context) ([]string, error) { return nil, nil }
 
 // Status returns an empty status, and never fails.
 func (NoCluster) Status(context.Context) (client.Status, error) { return client.Status{}, nil }

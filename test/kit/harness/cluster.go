@@ -261,6 +261,17 @@ func (x *Node) Control() *client.Client {
 	return client.New(client.Options{Socket: filepath.Join(x.Dir, datadir.SocketFile), Dial: x.cluster.DialContext})
 }
 
+// Operator returns a registry client that connects to the node's control socket, as `pier export` does on the node.
+func (x *Node) Operator() *Client {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return x.cluster.DialContext(ctx, "unix", filepath.Join(x.Dir, datadir.SocketFile))
+	}
+
+	operator := x.Over(&http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}})
+	operator.BaseURL = func() string { return "http://pier" }
+	return operator
+}
+
 // peers returns the addresses that the named node should join. It leaves out nodes that form their own cluster.
 func (c *Cluster) peers(name string) []string {
 	var addresses []string

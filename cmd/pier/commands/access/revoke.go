@@ -13,8 +13,8 @@ func newRevoke(s *cli.Session) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke SUBJECT PERMISSION PATTERN",
 		Short: "Revoke a permission",
-		Long: `The revocation takes effect before the command returns, except on a node that is
-cut off, lags behind or can't write to its disk.`,
+		Long: `When the command returns, the revocation holds on every node, except those that it names.
+It waits for up to 15 seconds if a node is cut off or can't apply changes.`,
 		Example: "  pier access revoke alice push 'team/**'",
 		Args:    cobra.ExactArgs(3),
 		RunE: s.RunAction(client.RevokeGrant, func(args []string) (client.Grant, string) {

@@ -164,8 +164,8 @@ func newRevokeToken(s *cli.Session) *cobra.Command {
 		Use:     "rm [USER/]NAME",
 		Aliases: []string{"revoke"},
 		Short:   "Revoke a personal token",
-		Long: `The revocation takes effect before the command returns, except on a node that is
-cut off, lags behind or can't write to its disk.
+		Long: `When the command returns, the revocation holds on every node, except those that it names.
+It waits for up to 15 seconds if a node is cut off or can't apply changes.
 
 The USER/NAME form revokes the token of any user, and requires the admin permission.`,
 		Example: "  pier auth token rm laptop\n  pier auth token rm alice/laptop",

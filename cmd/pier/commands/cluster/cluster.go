@@ -16,7 +16,7 @@ func New() *cobra.Command {
 		"  pier cluster status\n  pier cluster remove node3 --data-dir /var/lib/pier",
 		NewStatus(s), newInvite(s), newJoin(s), newRemove(s), newDrain(s), newUndrain(s), newSecret(s), newRecover(s),
 		newRejoin(s), newLeave(s), newOKToStop(s), newSet(s), newTransfer(s), newCompact(s), newFinalize(s), newCA(),
-		newACME())
+		newACME(), newServeStale(s))
 }
 
 // nodeNames returns the names of the cluster's nodes as shell completions.

@@ -58,6 +58,7 @@ func printStatus(w io.Writer, s client.Status) {
 
 	if reason := describeOwnHalt(s); reason != "" {
 		fmt.Fprintln(w, s.Name, reason)
+		printStaleServing(w, s)
 		printNodes(w, s)
 		return
 	}
@@ -82,6 +83,7 @@ func printStatus(w io.Writer, s client.Status) {
 	}
 
 	printTolerance(w, s)
+	printStaleServing(w, s)
 	for _, n := range s.Nodes {
 		if n.Draining && n.State == "alive" {
 			fmt.Fprintf(w, "these numbers count %s as running, although it is reserved for a stop\n", n.Name)
@@ -94,6 +96,19 @@ func printStatus(w io.Writer, s client.Status) {
 		printZones(w, s)
 	}
 	printNodes(w, s)
+}
+
+// printStaleServing names the nodes that serve pulls without a quorum, or the command that lets this node do so.
+func printStaleServing(w io.Writer, s client.Status) {
+	if s.RefusesPulls {
+		fmt.Fprintln(w, model.StaleRemedy)
+	}
+
+	for _, n := range s.Nodes {
+		if n.ServesStale {
+			fmt.Fprintln(w, n.Name, "serves pulls even without a quorum, when its tags and permissions may be outdated")
+		}
+	}
 }
 
 // printDoctorProblems prints the problems that only the checks of `pier doctor` know of.
@@ -123,10 +138,8 @@ func describeOwnHalt(s client.Status) string {
 
 func describeHealth(s client.Status) string {
 	switch {
-	case !s.Quorum && (s.LacksLayers || s.HasCriticalFinding):
-		return fmt.Sprintf("NO QUORUM, term %d: tags may be old, and pushes fail", s.Term)
 	case !s.Quorum:
-		return fmt.Sprintf("NO QUORUM, term %d: pulls work but tags may be old, and pushes fail", s.Term)
+		return fmt.Sprintf("NO QUORUM, term %d: %s", s.Term, describeLostQuorum(s))
 	case !s.TakesPushes && (s.LacksLayers || s.HasCriticalFinding):
 		return fmt.Sprintf("degraded, term %d: pushes fail, and pulls may fail too", s.Term)
 	case !s.TakesPushes:
@@ -142,6 +155,24 @@ func describeHealth(s client.Status) string {
 	}
 
 	return fmt.Sprintf("healthy, term %d", s.Term)
+}
+
+// describeLostQuorum says what a node without a quorum still does.
+func describeLostQuorum(s client.Status) string {
+	isStaleSelf := func(n client.NodeStatus) bool { return n.Name == s.Name && n.ServesStale }
+	servesStale := slices.ContainsFunc(s.Nodes, isStaleSelf)
+	pullsWork := !s.LacksLayers && !s.HasCriticalFinding
+
+	switch {
+	case s.RefusesPulls:
+		return "pushes and pulls fail"
+	case servesStale && pullsWork:
+		return "pulls work but tags may be old, and pushes fail"
+	case servesStale:
+		return "tags may be old, and pushes fail"
+	default:
+		return "pushes fail"
+	}
 }
 
 // printTolerance prints how many nodes can fail before pushes and pulls stop, or why they have stopped already.
@@ -162,6 +193,7 @@ func printTolerance(w io.Writer, s client.Status) {
 	case s.TakesPushes && !s.LacksLayers && !s.ReplicasUnknown:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop, and %d before pulls stop\n",
 			s.CanFail, len(s.Nodes), s.PullsCanFail)
+		printLayerTolerance(w, s)
 		return
 	case s.TakesPushes:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n", s.CanFail, len(s.Nodes))
@@ -186,8 +218,16 @@ func printPullTolerance(w io.Writer, s client.Status) {
 		fmt.Fprintln(w, "some pulls may fail: some layers may have no replica on the nodes that answer")
 	case s.ReplicasUnknown:
 		fmt.Fprintln(w, "it is not known yet how many nodes can fail before pulls stop")
-	case !s.HasCriticalFinding:
+	case s.Quorum && !s.HasCriticalFinding:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pulls stop\n", s.PullsCanFail, len(s.Nodes))
+		printLayerTolerance(w, s)
+	}
+}
+
+// printLayerTolerance prints how many nodes can fail without losing a layer, if pulls would stop before that.
+func printLayerTolerance(w io.Writer, s client.Status) {
+	if s.LayersCanFail > s.PullsCanFail {
+		fmt.Fprintf(w, "with `pier cluster serve-stale`, %d can fail before pulls stop\n", s.LayersCanFail)
 	}
 }
 
@@ -252,7 +292,7 @@ func printZones(w io.Writer, s client.Status) {
 	cli.Header(w, "ZONE\tNODES\tCAPACITY\tIF IT FAILS")
 	for _, z := range s.Zones {
 		pulls := verbs[z.PullsSurvive]
-		if s.ReplicasUnknown && !z.PullsSurvive {
+		if s.ReplicasUnknown && !z.LayersSurvive {
 			pulls = "UNKNOWN"
 		}
 

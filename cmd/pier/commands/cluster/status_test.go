@@ -35,7 +35,7 @@ func TestStatusNamesVotersThatDoNotVote(t *testing.T) {
 
 func TestStatusPrintsCapacityZonesAndMissingNodes(t *testing.T) {
 	nodes := []client.NodeStatus{{Name: "n1", Capacity: 1 << 30}, {Name: "n2", Capacity: 1 << 30}}
-	plain := client.Status{Quorum: true, TakesPushes: true, PullsCanFail: 1, Replicas: 2, Room: 1 << 20, Nodes: nodes}
+	plain := client.Status{Quorum: true, TakesPushes: true, LayersCanFail: 1, Replicas: 2, Room: 1 << 20, Nodes: nodes}
 	zoned := plain
 	zoned.WriteQuorum, zoned.Copying = 1, &client.Copying{Missing: 3, MissingBytes: 2048, Surplus: 4, Percent: 70}
 	zoned.Zones = []client.ZoneStatus{{Name: "far", Nodes: 1, PullsSurvive: true}}
@@ -48,7 +48,8 @@ func TestStatusPrintsCapacityZonesAndMissingNodes(t *testing.T) {
 		want   []string // A leading ! marks a text that must be absent.
 	}{
 		{plain, []string{
-			"and 1 before pulls stop\nspace for 1.0 MiB more, with 2 replicas of each layer\n\nNAME",
+			"and 0 before pulls stop\nwith `pier cluster serve-stale`, 1 can fail before pulls stop\n",
+			"\nspace for 1.0 MiB more, with 2 replicas of each layer\n\nNAME",
 			"!CAPACITY",
 		}},
 		{zoned, []string{
@@ -71,9 +72,17 @@ func TestStatusPrintsCapacityZonesAndMissingNodes(t *testing.T) {
 }
 
 func TestStatusLineExplainsEffectsOfLostQuorum(t *testing.T) {
-	want := "NO QUORUM, term 2: pulls work but tags may be old, and pushes fail"
-	if got := describeHealth(client.Status{Term: 2}); got != want {
-		t.Errorf("the status line = %q, want %q", got, want)
+	stale := []client.NodeStatus{{Name: "n1", ServesStale: true}}
+
+	for want, status := range map[string]client.Status{
+		"pushes fail":           {},
+		"pushes and pulls fail": {RefusesPulls: true},
+		"pulls work but tags may be old, and pushes fail": {Name: "n1", Nodes: stale},
+		"tags may be old, and pushes fail":                {Name: "n1", Nodes: stale, LacksLayers: true},
+	} {
+		if got := describeHealth(status); got != "NO QUORUM, term 0: "+want {
+			t.Errorf("the status line = %q, want NO QUORUM and %q", got, want)
+		}
 	}
 }
 

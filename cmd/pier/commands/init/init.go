@@ -29,7 +29,7 @@ var initDefaults = map[string]string{
 	config.FileFlag: config.ServiceFile, "data-dir": provision.DataDir, "tls": provision.TLS,
 	"listen": provision.Listen, "cluster-listen": provision.ClusterListen, "admin-user": defaultAdmin,
 	"admin-password-file": "", "cluster-advertise": "", "hostnames": "", "name": "", "replicas": "", "zone": "",
-	"virtual-ip": "",
+	"virtual-ip": "", "serve-stale": "",
 }
 
 // initOptions holds the flags of `pier init` that aren't settings of the node.
@@ -54,6 +54,8 @@ func New() *cobra.Command {
 			"cluster instead, and copies the cluster's settings for TLS, host names and ports.\n\n" +
 			"With --virtual-ip, the command configures keepalived to keep that address on a working node. Storage\n" +
 			"nodes that join in the same subnet inherit the address. An existing keepalived.conf is never replaced.\n\n" +
+			"A node that is cut off from its cluster refuses its clients. For a cache node at a remote site, add\n" +
+			"--serve-stale if outdated tags and permissions are better than an outage there.\n\n" +
 			"The flags and variables of `pier serve` work here too, and are saved in the file. Without systemd,\n" +
 			"or with another --config, the command prints how to start the node.\n\n" +
 			"Run the command again to continue after a failure. If you give it other settings, it restarts the\n" +
@@ -200,6 +202,11 @@ func (o *initOptions) printResult(w io.Writer, result provision.Result) {
 
 	default:
 		printStepsAfterInit(w, result)
+	}
+
+	if o.cache && !cli.IsOn(o.Cmd, "serve-stale") {
+		fmt.Fprintln(w, "\nA cache node refuses its clients while it is cut off from the cluster. If this site prefers\n"+
+			"outdated tags and permissions to an outage, run this command again with --serve-stale.")
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"os"
@@ -57,7 +58,8 @@ func must(t *testing.T, err error) {
 }
 
 // With each reverse proxy configuration from the manual, a client can log in, push and pull, and can still pull with
-// two of three nodes down. The test changes only the addresses and paths in those configurations.
+// two of three nodes down, once the operator has allowed that. The test changes only the addresses and paths in those
+// configurations.
 func TestDocumentedProxiesWork(t *testing.T) {
 	ca := testca.NewCA("test", time.Hour)
 	pair := ca.Sign(&x509.Certificate{DNSNames: []string{"registry.lan"}})
@@ -72,7 +74,7 @@ func TestDocumentedProxiesWork(t *testing.T) {
 
 			nodes := startNodes(t, process.Config{})
 			p.start(t, p.example(t, nodes, port), pair.PEM(), pair.KeyPEM())
-			pushAndPull(t, ca, fmt.Sprint("127.0.0.1:", port), nodes)
+			p.pushAndPull(t, ca, fmt.Sprint("127.0.0.1:", port), nodes)
 		})
 	}
 }
@@ -131,7 +133,7 @@ func (p proxy) start(t *testing.T, config, certificates, key string) {
 
 // pushAndPull pushes and pulls an image through the proxy, with a layer that exceeds nginx's default body size limit.
 // It also kills all nodes but the first, and checks that pulls still work.
-func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process.Node) {
+func (p proxy) pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process.Node) {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.Certificate)
 	transport := &http.Transport{
@@ -180,6 +182,12 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process
 	})
 	must(t, errors.Join(nodes[1].Kill(), nodes[2].Kill()))
 
+	wait.Until(t, waitTimeout, "the proxy refuses clients", func() error {
+		return checkRefusal(&http.Client{Transport: transport}, p != caddy) // Caddy sends an empty response of its own.
+	})
+	_, err = nodes[0].Pier(t.Context(), "cluster", "serve-stale")
+	must(t, err)
+
 	// Check that the last node's refusal of a push reaches the client. The node refuses only after ten seconds, by which
 	// time the proxy can reach it only through its fallback configuration.
 	layer, err := random.Layer(1, types.OCILayer)
@@ -196,4 +204,23 @@ func pushAndPull(t *testing.T, ca *testca.Pair, address string, nodes []*process
 		return nil
 	})
 	pull()
+}
+
+// checkRefusal returns nil if the proxy responds with status 503 and, if namesRemedy is true, says what to do about it.
+func checkRefusal(client *http.Client, namesRemedy bool) error {
+	resp, err := client.Get("https://registry.lan/v2/")
+	if err != nil {
+		return err
+	}
+
+	body, err := io.ReadAll(resp.Body)
+	if err := errors.Join(err, resp.Body.Close()); err != nil {
+		return err
+	}
+
+	hasRemedy := strings.Contains(string(body), "pier cluster serve-stale")
+	if resp.StatusCode != http.StatusServiceUnavailable || (namesRemedy && !hasRemedy) {
+		return fmt.Errorf("GET /v2/ = %s with the body %q, want status 503 and the remedy", resp.Status, body)
+	}
+	return nil
 }

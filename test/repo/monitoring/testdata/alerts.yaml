@@ -112,8 +112,10 @@ tests:
         exp_alerts:
           - exp_labels: {job: bad, severity: critical}
             exp_annotations:
-              summary: The cluster has no leader, so pushes fail and tags may be old.
-              remedy: Start the nodes that are down. If half of them are lost, run `pier cluster recover --dry-run`.
+              summary: The cluster has no leader, so pushes and pulls fail.
+              remedy: >-
+                Start the nodes that are down. To serve pulls meanwhile, run `pier cluster serve-stale` on a node that is up.
+                If half of the nodes are lost, run `pier cluster recover --dry-run`.
               runbook: docs/runbooks/lost-quorum.md#symptoms
   - interval: 1m
     input_series:
@@ -343,8 +345,8 @@ tests:
               runbook: docs/runbooks/failing-disk.md#symptoms
   - interval: 1m
     input_series:
-      - {series: 'pier_tolerated_node_failures{job="bad", instance="a", operation="pull"}', values: '-1x20'}
-      - {series: 'pier_tolerated_node_failures{job="good", instance="b", operation="pull"}', values: '0x20'}
+      - {series: 'pier_tolerated_node_failures{job="bad", instance="a", operation="stale-pull"}', values: '-1x20'}
+      - {series: 'pier_tolerated_node_failures{job="good", instance="b", operation="stale-pull"}', values: '0x20'}
       - {series: 'pier_cluster_replicas{job="bad", instance="a"}', values: '3x20'}
       - {series: 'pier_cluster_replicas{job="good", instance="b"}', values: '3x20'}
     alert_rule_test:
