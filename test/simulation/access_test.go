@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"net/http"
+	"sync"
 	"time"
 
 	"pier/api/client"
@@ -12,11 +13,15 @@ import (
 // a read against their own state.
 const propagationTime = 300 * time.Millisecond
 
+var guestGrant = client.Grant{Subject: "guest", Right: "pull", Pattern: "base"}
+
 // guest models a robot whose permission to pull the base images is repeatedly granted and revoked.
 type guest struct {
 	credentials string
 	mayPull     bool
 	inDoubt     bool // a change of the permission has failed, and none has succeeded since
+
+	purgeable image // an image for revokeUnseenBy to purge
 }
 
 // addAccounts turns access control on, and logs the clients in.
@@ -59,18 +64,78 @@ func toggleGrant(s *simulation) bool {
 	}
 
 	via := s.anyNode()
-	if call(s, via, change, client.Grant{Subject: "guest", Right: "pull", Pattern: "base"}) != nil {
+	if call(s, via, change, guestGrant) != nil {
 		s.guest.inDoubt = true
 		return false
 	}
 
 	s.guest.mayPull = !s.guest.mayPull
 	s.guest.inDoubt = false
+	s.checkRevoked(s.running()...)
 	s.checkGuest(via)
 	return true
 }
 
-// checkGuest checks that the given nodes enforce the guest's permission. It skips nodes that aren't up to date.
+// revokeUnseenBy takes the guest's permission away and purges an image, while a fault keeps one node from applying
+// those changes. From the moment at which each call returns, that node must not serve what has been taken away.
+func (s *simulation) revokeUnseenBy(x, via *node) {
+	if s.guest.mayPull || s.guest.inDoubt {
+		err := call(s, via, client.RevokeGrant, guestGrant)
+		s.guest.inDoubt = err != nil
+		s.guest.mayPull = false
+		s.checkRevoked(x)
+	}
+
+	if !exists(s.guest.purgeable) {
+		return
+	}
+
+	img := s.guest.purgeable
+	s.guest.purgeable = image{}
+	if call(s, via, client.Purge, client.PurgeRequest{Repository: img.Repo, Digest: img.Digest.String()}) != nil {
+		return
+	}
+	if _, err := get(x.registry, digestPath(img)); err == nil {
+		s.failf("%s served %s after its purge had returned, want a refusal", x, img.Digest)
+	}
+}
+
+// prepareRevocations gives revokeUnseenBy something to take away, and makes sure that a node has it. The cluster must
+// be healthy.
+func (s *simulation) prepareRevocations(x *node) {
+	mustCall(s, client.AddGrant, guestGrant)
+	s.guest.mayPull = true
+	s.guest.inDoubt = false
+
+	// The image has no tag, so that the model of the tags needn't know of it.
+	img := newImage(s.newName("team/purged"), "")
+	img.Tag = img.Digest.String()
+	s.must("push an image by digest", x.patient.Push(img))
+	s.must("pull an image by digest", x.patient.PullDigests(img))
+	s.guest.purgeable = img
+}
+
+// checkRevoked checks that no node serves the guest after its permission was revoked, whatever faults there are. It
+// asks by digest, which a node serves from its own state.
+func (s *simulation) checkRevoked(nodes ...*node) {
+	if s.guest.mayPull || s.guest.inDoubt {
+		return
+	}
+
+	path := digestPath(s.tags.definitelyTagged("base:")[0])
+
+	var clients sync.WaitGroup
+	for _, x := range nodes {
+		clients.Go(func() {
+			if _, err := get(x.registry.As(s.guest.credentials), path); err == nil {
+				s.failf("%s served the guest after the revocation of its permission had returned, want a refusal", x)
+			}
+		})
+	}
+	clients.Wait()
+}
+
+// checkGuest checks that the given nodes enforce the guest's permission. It skips nodes that are unavailable.
 func (s *simulation) checkGuest(nodes ...*node) {
 	if s.guest.inDoubt {
 		return
@@ -78,7 +143,7 @@ func (s *simulation) checkGuest(nodes ...*node) {
 
 	for _, x := range nodes {
 		if _, err := resolve(x, "base:0"); err != nil {
-			continue // a node without a quorum may use old permissions
+			continue // This pull makes the node catch up with a new permission.
 		}
 
 		response, _, err := x.registry.As(s.guest.credentials).Do(http.MethodGet, "/v2/base/manifests/0", nil)

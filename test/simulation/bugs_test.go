@@ -76,7 +76,16 @@ var bugs = []bug{
 		{"blobsync/release.go", "return isNeeded(layout, self, b.Digest, replicas[b.Digest])", "return false"},
 	}},
 	{"tag-is-read-without-read-index", []edit{
-		{"images/manifests.go", "m.log.Wait(ctx, caller, propose.LatestUnlessCutOff)", "error(nil), error(nil)"},
+		{"images/manifests.go", "m.log.WaitForTags(ctx, caller, ref.Repo, ref.Tag)", "error(nil), error(nil)"},
+	}},
+	{"cut-off-node-serves-its-tags", []edit{
+		{"images/propose/reads.go", "case caller.IsOperator || g.log.ServesStale():", "case true:"},
+	}},
+	{"node-serves-without-a-lease", []edit{
+		{"api/lease.go", "if info.Operator() || needsNoLease(r) {", "if true {"},
+	}},
+	{"revocation-does-not-wait", []edit{
+		{"cluster/lease_revocation.go", "if !time.Now().Before(end) {", "if true {"},
 	}},
 	{"status-trusts-the-placement", []edit{
 		{"cluster/status.go", "status.Census = m.replicas.Census(", "_ = m.replicas.Census("},

@@ -24,6 +24,7 @@ func (s *simulation) checkStep() {
 
 	// Pull a random tag to detect wrong responses. Errors are ignored, because the node may be unavailable.
 	_ = s.pull(s.anyNode(), pick(s, s.tags.names()))
+	s.checkRevoked(s.anyNode())
 }
 
 // checkRound checks the invariants of a healthy cluster at the end of a round.

@@ -31,7 +31,7 @@ func loseToleratedNodes(s *simulation) bool {
 // loseNodes kills as many nodes as the status tolerates for pushes or for pulls, up to limit. It starts with the
 // holders of the least replicated blob.
 func (s *simulation) loseNodes(status client.Status, limit int) bool {
-	count := min(limit, pick(s, []int{status.CanFail, status.PullsCanFail, status.PullsCanFail}))
+	count := min(limit, pick(s, []int{status.CanFail, status.LayersCanFail, status.LayersCanFail}))
 	if count < 1 {
 		return false
 	}
@@ -40,7 +40,7 @@ func (s *simulation) loseNodes(status client.Status, limit int) bool {
 		return false
 	}
 
-	s.crashAndCheckTolerance(s.mostNeededFirst()[:count], count <= status.CanFail, count <= status.PullsCanFail)
+	s.crashAndCheckTolerance(s.mostNeededFirst()[:count], count <= status.CanFail, count <= status.LayersCanFail)
 	return true
 }
 
@@ -145,7 +145,7 @@ func loseNodesAfterPartition(s *simulation) bool {
 	var status client.Status
 	_ = s.retry(requestTimeout, func() error {
 		status = s.status(lagging)
-		if status.CanFail == 0 && status.PullsCanFail == 0 {
+		if status.CanFail == 0 && status.LayersCanFail == 0 {
 			return errors.New("the node claims nothing yet")
 		}
 		return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
+	"pier/internal/model"
 	"pier/test/kit/harness"
 )
 
@@ -28,13 +29,21 @@ const (
 	largeLayer = 200 << 10
 )
 
-var errUnconfirmed = errors.New("the node warns that the tag may be stale")
+// errUnconfirmed stands for a request whose outcome isn't known.
+var errUnconfirmed = errors.New("the outcome of the request is unknown")
 
 func newImage(repo, tag string) image { return harness.NewImage(repo, tag, smallLayer) }
 
 // query makes an admin call through a node's control socket.
 func query[In, Out any](via *node, endpoint client.Call[In, Out], request In) (Out, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	// A change may have to wait for the lease of a node that is cut off. A departure may wait forever.
+	timeout := requestTimeout
+	isDeparture := endpoint.Path == client.DrainNode.Path || endpoint.Path == client.LeaveCluster.Path
+	if !endpoint.Read && !isDeparture {
+		timeout += model.LeaseTime
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 
 	return endpoint.Do(ctx, via.Control(), request)
@@ -143,7 +152,7 @@ func (s *simulation) pull(via *node, name string) error {
 
 	img, allowed := s.tags.observe(name, found, began)
 	if !allowed {
-		s.failf("%s resolved %s to the stale or unknown image %.15q, want the current image or a warning", via, name, found)
+		s.failf("%s resolved %s to the stale or unknown image %.15q, want the current image or a refusal", via, name, found)
 	}
 	if !exists(img) {
 		return nil
@@ -161,13 +170,11 @@ func resolve(via *node, name string) (digest.Digest, error) {
 		return "", nil
 	case err != nil:
 		return "", err
-	case response.Header.Get("Warning") != "":
-		return "", errUnconfirmed
 	}
 	return digest.FromBytes(manifest), nil
 }
 
-// pullByDigest downloads an image, which needs no quorum. Wrong bytes are a violation.
+// pullByDigest downloads an image, which needs only a lease. Wrong bytes are a violation.
 func (s *simulation) pullByDigest(via *node, img image) error {
 	contents := map[string][]byte{"manifests/" + img.Digest.String(): img.Manifest}
 	for d, manifest := range img.Platforms {

@@ -99,8 +99,8 @@ func (s *simulation) startCluster(shape topology) {
 
 	level := fsm.Level
 	if s.oneIn(4) {
-		s.notef("the nodes claim to run the previous version")
-		level--
+		level = pick(s, []int{fsm.UntaggedLevel - 1, fsm.UntaggedLevel - 1, fsm.Level - 1})
+		s.notef("the nodes claim to run a version with command level %d", level)
 	}
 
 	secrets := transport.Secrets{transport.NewSecret()}
@@ -297,7 +297,7 @@ func summarizeStatus(status client.Status) string {
 	}
 
 	text := fmt.Sprintf("healthy=%t can_fail=%d pulls_can_fail=%d (%s)",
-		status.Healthy, status.CanFail, status.PullsCanFail, strings.Join(members, ", "))
+		status.Healthy, status.CanFail, status.LayersCanFail, strings.Join(members, ", "))
 	if len(status.Problems) > 0 {
 		text += fmt.Sprintf(" problems=%q", status.Problems)
 	}

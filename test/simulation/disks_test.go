@@ -152,7 +152,7 @@ func makeLayersUnreadable(s *simulation) bool {
 	}
 
 	s.await(3*time.Minute, "the status doesn't report the failing pulls", isReported)
-	if status := s.status(via); status.Healthy || status.PullsCanFail > 0 {
+	if status := s.status(via); status.Healthy || status.LayersCanFail > 0 {
 		s.failf("the status relies on unreadable layers: %+v", status)
 	}
 
@@ -209,6 +209,8 @@ func refuseWrites(s *simulation) bool {
 	}
 
 	x := s.anyStorageNode()
+	s.prepareRevocations(x)
+
 	if s.oneIn(2) {
 		s.exhaustDisk(x)
 	} else {
@@ -235,7 +237,12 @@ func (s *simulation) checkUnwritable(x *node) {
 
 	img := s.nextImage()
 	s.requirePushVia(other, img)
-	_ = s.pull(x, nameOf(img)) // The node may refuse, but must not answer from its outdated state without a warning.
+	_ = s.pull(x, nameOf(img)) // The node may refuse, but must not answer from its outdated state.
+
+	if s.oneIn(2) {
+		s.revokeUnseenBy(x, other)
+		s.must("pull through a node that can't catch up", x.patient.Pull(img))
+	}
 }
 
 // leaveForeignFiles puts an old file into each folder of a node. The files must survive a restart, a scrub and garbage

@@ -17,7 +17,8 @@
 // While there are faults, a request may fail, and a failed change may still take effect. The model therefore tracks
 // every image that a tag may point at. A wrong response is never acceptable, and neither is a broken promise:
 //
-//   - After every push, a write quorum has the image, and no node serves the tag's previous image without a warning.
+//   - After every push, a write quorum has the image, and no node serves the tag's previous image.
+//   - Once a revocation or a purge has returned, no node serves what it has taken away.
 //   - A change of a tag or a grant that its client has abandoned doesn't undo a newer one, outside the manual's window.
 //   - After every step, Pier hasn't deleted any replica that an image needs.
 //   - When the status, a command or the restart probe says that nodes can stop, the simulation stops or destroys them,
@@ -71,7 +72,7 @@
 //
 //   - A crash loses no unsynced writes, and no write to a full disk fails with ENOSPC. On a hung disk, only one write
 //     hangs, while those of Raft continue. Package chaos covers all three.
-//   - All nodes run the same code, although some seeds begin at the previous command level. At least two nodes store
+//   - All nodes run the same code, although some seeds begin at an earlier command level. At least two nodes store
 //     blobs whenever clients push, and at most one has a damaged state.
 //   - Most checks allow a minute of retries. Only the scenario gray-failure limits how long a request may take.
 //   - test/TESTING.md lists the settings that are shrunk. No certificate, unfinished upload or removed file expires, no

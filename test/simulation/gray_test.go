@@ -51,7 +51,7 @@ var grayFaults = []grayFault{
 // injectPartialFailure injects a partial failure into one node, while clients push and pull through all others. No
 // request may fail or be slow, and the other nodes must report the cluster as unhealthy.
 func injectPartialFailure(s *simulation) bool {
-	if status := s.status(s.anyNode()); status.CanFail < 1 || status.PullsCanFail < 1 {
+	if status := s.status(s.anyNode()); status.CanFail < 1 || status.LayersCanFail < 1 {
 		return false
 	}
 	s.waitForHandoverCooldown()
@@ -92,7 +92,7 @@ func injectPartialFailure(s *simulation) bool {
 // loseLargePackets makes the leader's links lose large packets, and gives it a manifest that it can't replicate. The
 // other nodes must soon accept pushes again.
 func loseLargePackets(s *simulation) bool {
-	if status := s.status(s.anyNode()); status.CanFail < 1 || status.PullsCanFail < 1 {
+	if status := s.status(s.anyNode()); status.CanFail < 1 || status.LayersCanFail < 1 {
 		return false
 	}
 	s.waitForHandoverCooldown()

@@ -1,12 +1,12 @@
 package simulation
 
 import (
-	"errors"
 	"net/http"
 	"sync"
 	"time"
 
 	"pier/api/client"
+	"pier/internal/model"
 )
 
 const (
@@ -63,8 +63,8 @@ func changeLeaderDuringPush(s *simulation) bool {
 	return true
 }
 
-// isolateNode cuts a node off while a tag moves. The node must keep serving what it has, warn that the tag may be
-// stale, and admit that it can't take pushes.
+// isolateNode cuts a node off while a tag moves and access is revoked. The node must serve nothing that is outdated,
+// admit that it isn't ready, and serve what it has once its operator says so.
 func isolateNode(s *simulation) bool {
 	if !s.toleratesFailure() {
 		return false
@@ -76,21 +76,27 @@ func isolateNode(s *simulation) bool {
 	s.must("pull", x.patient.Pull(old))
 
 	other := pick(s, without(s.nodes, x))
+	s.prepareRevocations(x)
 	s.isolate(x)
+	s.must("pull by digest while the lease lasts", x.patient.PullDigests(old))
+
+	// The order decides whether the node still has its lease when the tag has moved, or when the revocation begins.
+	if s.oneIn(2) {
+		s.revokeUnseenBy(x, other)
+	}
 	s.requirePushVia(other, newImage(old.Repo, old.Tag))
 	_ = s.pull(x, nameOf(old))
+	s.revokeUnseenBy(x, other)
 
 	if s.oneIn(2) {
 		s.stop(x)
 		s.boot(x)
 	}
-	s.sleep(noticeTime)
+	s.sleep(model.LeaseTime)
 
-	s.must("pull by digest without a quorum", x.patient.PullDigests(old))
-	s.must("pass the readiness probe without a quorum", errorOf(get(x.registry, "/readyz")))
-	if _, err := resolve(x, nameOf(old)); !errors.Is(err, errUnconfirmed) {
-		s.failf("resolving a tag on the isolated node %s returned the error %v, want a stale-tag warning", x, err)
-	}
+	s.wantRequestRefused("the node has no lease", x.registry, http.MethodGet, digestPath(old), nil)
+	s.wantRequestRefused("the node has no lease", x.registry, http.MethodGet, "/readyz", nil)
+	s.serveStaleBriefly(x, old)
 
 	if status := s.status(x); status.Healthy || status.Quorum || status.TakesPushes {
 		s.failf("%s is cut off, but reports %+v, want it unhealthy, without a quorum and refusing pushes", x, status)
@@ -107,6 +113,17 @@ func isolateNode(s *simulation) bool {
 		s.failf("the audit log reported no unreachable node although %s is cut off", x)
 	}
 	return true
+}
+
+// serveStaleBriefly checks that the operator can make a node without a quorum serve an image that it has.
+func (s *simulation) serveStaleBriefly(x *node, img image) {
+	s.must("let a node serve a stale state", errorOf(query(x, client.ServeStale, client.ServeStaleRequest{})))
+
+	s.must("pass the readiness probe without a quorum", errorOf(get(x.registry, "/readyz")))
+	s.must("pull by digest without a quorum", x.patient.PullDigests(img))
+	s.must("pull by tag without a quorum", errorOf(get(x.registry, tagPath(img))))
+
+	s.must("stop serving a stale state", errorOf(query(x, client.ServeStale, client.ServeStaleRequest{End: true})))
 }
 
 // voteWithOutdatedDisk sets a tag on a bare majority, crashes all nodes, and gives one node of that majority an old or

@@ -183,8 +183,8 @@ func (s *simulation) scanTwice(img image) (result image, ok bool) {
 
 	via := s.anyNode()
 	path := "/v2/" + img.Repo + "/referrers/" + img.Digest.String()
-	body, response, err := via.registry.As(s.scanner).Want(http.StatusOK, http.MethodGet, path, nil)
-	if err != nil || response.Header.Get("Warning") != "" {
+	body, _, err := via.registry.As(s.scanner).Want(http.StatusOK, http.MethodGet, path, nil)
+	if err != nil {
 		return result, true
 	}
 

@@ -197,6 +197,8 @@ func panicInCommand(s *simulation) bool {
 	}
 
 	x := pick(s, []*node{s.leader(), s.anyNode()})
+	s.prepareRevocations(x)
+
 	s.notef("a command panics on %s", x)
 	x.SetBug(true)
 
