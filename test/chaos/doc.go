@@ -15,6 +15,10 @@
 // During some pauses and cuts, clients abandon changes of tags and grants, repeat them elsewhere, and make newer ones.
 // A build made with `-without confirmation` lets the abandoned changes undo the newer ones, and must fail.
 //
+// No node may serve an old tag, whatever its headers say. During some cuts, pauses and full disks, a command removes a
+// robot or a grant, or purges an image, and no node may serve that access once the command has returned. Builds made
+// with `-without refusals`, `-without leases` and `-without waiting` must fail.
+//
 // With -zones, six nodes run in three zones with --replicas 3, and the seventh is a cache node that must never vote.
 // Additional faults destroy a zone together with its disks, or kill a node in the middle of a large upload. While a
 // zone is gone, the other nodes must serve the acknowledged images and accept pushes. At the end, each blob must have

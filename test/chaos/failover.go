@@ -71,9 +71,19 @@ func sickFaults() []failoverFault {
 	return atBothRoles(faults)
 }
 
-// crashOfTwo leaves one node, which can serve only pulls. crane doesn't resume the downloads that the crashes break.
+// crashOfTwo leaves one node, which the operator then lets serve pulls. crane doesn't resume the downloads that the
+// crashes break.
 func crashOfTwo() []failoverFault {
-	crash := func(_ context.Context, sick, other *node) error { return errors.Join(sick.Kill(), other.Kill()) }
+	crash := func(ctx context.Context, sick, other *node) error {
+		err := errors.Join(sick.Kill(), other.Kill())
+
+		for _, survivor := range sick.cluster.nodes {
+			if err == nil && survivor != sick && survivor != other {
+				_, err = survivor.Pier(ctx, "cluster", "serve-stale")
+			}
+		}
+		return err
+	}
 	return atBothRoles([]failoverFault{{event: "crashes with another node", inject: crash, isOnlyReported: true}})
 }
 

@@ -227,8 +227,7 @@ func (w *workload) read(x *node, h *history) bool {
 	listed := x.do(requestTimeout, http.MethodGet, client.Prefix+client.ListAccess.Path, nil)
 
 	var access client.Access
-	isCurrent := caughtUp.hasStatus(404) && caughtUp.header.Get("Warning") == ""
-	if !isCurrent || !listed.hasStatus(200) || json.Unmarshal(listed.body, &access) != nil {
+	if !caughtUp.hasStatus(404) || !listed.hasStatus(200) || json.Unmarshal(listed.body, &access) != nil {
 		h.discard(op)
 		return false
 	}

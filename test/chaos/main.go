@@ -233,6 +233,9 @@ func omissions() map[string]omission {
 		"fsync":        {"blobsync/store/store.go", "fsync: disk.Sync", "fsync: func(*os.File) error { return nil }"},
 		"zones":        {"blobsync/placement/layout.go", `if !known || n.Zone == "" {`, "if !known || true {"},
 		"confirmation": {"cluster/propose_late.go", "if !late.HasChecks(ctx) {", "if true {"},
+		"leases":       {"api/lease.go", "if info.Operator() || needsNoLease(r) {", "if true {"},
+		"waiting":      {"cluster/lease_revocation.go", "if !time.Now().Before(end) {", "if true {"},
+		"refusals":     {"images/propose/reads.go", "case caller.IsOperator || g.log.ServesStale():", "case true:"},
 		"reads": {
 			"cluster/readindex.go", " ReadIndex(ctx context.Context) error {\n",
 			" ReadIndex(ctx context.Context) error {\n\tif ctx.Err() == nil {\n\t\treturn nil\n\t}\n",

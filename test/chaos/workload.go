@@ -62,6 +62,8 @@ type workload struct {
 	largeImages int
 	// abandoned counts the clients that have gone on after abandoning a request; see late.go.
 	abandoned atomic.Int64
+	// revocations counts the revocations that were checked on all nodes; see revocations.go.
+	revocations atomic.Int64
 
 	mu sync.Mutex
 	// images holds the images that the clients have pushed. kept holds those that faults have pushed, which are never
@@ -79,8 +81,6 @@ type workload struct {
 	// kinds counts the violations by their format string, and failures counts the failed requests by their message.
 	kinds    map[string]int
 	failures map[string]int
-	// stale counts the responses whose Warning header said that a tag may be out of date.
-	stale int
 }
 
 const (
@@ -347,8 +347,7 @@ func (w *workload) pickPresent() *trackedImage {
 	return nil
 }
 
-// readTag resolves a tag at a node, and adds the result to the tag's history. It returns false if the request fails, or
-// if the node warns that its response may be stale.
+// readTag resolves a tag at a node, and adds the result to the tag's history. It returns false if the request fails.
 func (w *workload) readTag(x *node, h *history) bool {
 	op := h.begin(w.now(), tagmodel.Read, "")
 	resp := x.getManifest(requestTimeout, h.repo, h.tag)
@@ -360,12 +359,7 @@ func (w *workload) readTag(x *node, h *history) bool {
 		w.violate("%s serves %s:%s with the digest %s, but its header says %s", x.Name, h.repo, h.tag, actual, claimed)
 	}
 
-	stale := resp.err == nil && resp.header.Get("Warning") != ""
 	switch {
-	case stale:
-		w.mu.Lock()
-		w.stale++
-		w.mu.Unlock()
 	case resp.hasStatus(200):
 		h.end(op, w.now(), actual)
 		return true
@@ -524,7 +518,7 @@ func (w *workload) deleteImage() {
 
 // summary prints the 20 most frequent request failures, and the number of violations of each kind.
 func (w *workload) summary() {
-	report("%d requests, %d responses with a warning that the tag may be stale", w.requests.Load(), w.stale)
+	report("%d requests, %d revocations during faults", w.requests.Load(), w.revocations.Load())
 
 	byFrequency := slices.SortedFunc(maps.Keys(w.failures), func(a, b string) int { return w.failures[b] - w.failures[a] })
 	for _, failure := range byFrequency[:min(len(byFrequency), 20)] {
