@@ -20,6 +20,8 @@ var promiseTests = map[string][]string{
 		"promises.TestTagsAreLinearizable",
 		"promises.TestNodeThatLagsServesCurrentTags",
 		"promises.TestHungLeaderServesNothingStale",
+		"promises.TestCutOffNodeRefusesWhatItCannotProve",
+		"promises.TestNodeThatCannotCatchUpForwardsItsRequests",
 	},
 	"An abandoned request": {
 		"promises.TestRequestThatArrivesAfterACutUndoesNothing",
@@ -27,8 +29,9 @@ var promiseTests = map[string][]string{
 		"promises.TestRelayedManifestNeedsItsClient",
 		"cluster.TestForwardedCommandThatArrivesLateUndoesNothing",
 	},
-	"Pulls by digest work without a quorum": {
-		"promises.TestCutOffLeaderServesPullsAndRefusesWrites",
+	"one command brings all pulls back": {
+		"promises.TestPullsWaitOutAnElection",
+		"promises.TestOneCommandLetsTheLastNodeServeUntilTheQuorumReturns",
 		"promises.TestPullByDigestFetchesLayersWithoutAQuorum",
 	},
 	"finish it through another": {
@@ -157,6 +160,11 @@ var promiseTests = map[string][]string{
 	"only with permission": {
 		"api.TestEveryEndpointEnforcesRepositoryPermissions",
 		"access.TestRevocationReachesAllNodes",
+	},
+	"When a revocation or a purge returns": {
+		"promises.TestRevocationHoldsOnACutOffNodeWhenItReturns",
+		"promises.TestRemovedNodeServesNothingWhenItsRemovalReturns",
+		"promises.TestRevocationNamesTheNodesThatItCannotBind",
 	},
 	"can't pull an unsigned image": {
 		"images.TestOnlySignedImagesArePulled",
