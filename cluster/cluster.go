@@ -133,6 +133,10 @@ func (n *node) open() error {
 		return err
 	}
 
+	if err := n.checkOnlyVoter(id); err != nil {
+		return err
+	}
+
 	// It is safe to mark the disk as outdated after Raft has started, because the node can't vote before Run.
 	if fault != "" && !n.recoveredAlone(id) {
 		n.identity.mu.Lock()
@@ -383,6 +387,10 @@ func (c *Cluster) Run(ctx context.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("this node no longer takes part in the cluster: %w", err)
+	}
+
+	if c.killed.Err() == nil {
+		c.recordProgress()
 	}
 
 	return nil

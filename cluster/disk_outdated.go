@@ -19,8 +19,9 @@ import (
 
 // Raft assumes that a node never loses a vote or a log entry that it has acknowledged. A disk that may have lost some
 // is called outdated. That is the case if its Raft log is missing, was replaced by a copy, lacks entries that the state
-// has applied, or has a journal that is damaged before its last record. A disk is also outdated if it doesn't remember
-// a boot (a start of the node) that another node knows about.
+// has applied, or has a journal that is damaged before its last record. A disk is also outdated if both its databases
+// end before the index in its identity file, or if it doesn't remember a boot (a start of the node) that another node
+// knows about.
 //
 // A node with an outdated disk still follows the leader right away. It votes again, without any help from the operator,
 // once every other voter has reported its Position. Three rules make that safe:
@@ -38,6 +39,7 @@ const (
 	faultCopied     = "its files were replaced by copies, or its Raft log was lost"
 	faultDamaged    = "the journal of its Raft log is damaged"
 	faultIncomplete = "its Raft log lacks changes that it had written"
+	faultRolledBack = "its databases are older than its own record of them"
 	faultForgotBoot = "its disk is older than its last start"
 )
 
@@ -426,24 +428,14 @@ const (
 // later detect an old copy of this node's disk.
 func (v *voteKeeper) announce(ctx context.Context) error {
 	informed := make(map[model.NodeID]bool)
-	var savedAt time.Time
-	var savedIndex uint64
+	progress := progressRecorder{node: v.node}
 
 	wait.Every(ctx, contactInterval, func() {
 		if v.node.identity.isRemoved() {
 			return
 		}
 
-		// Replace the identity file regularly while the log grows, so that a restored copy of it can be detected. See
-		// identity.File and identity.Applied.
-		lastIndex := v.node.raft.LastIndex()
-		applied := v.node.appliedToRemember()
-		hasAdvanced := lastIndex != savedIndex || applied != v.node.identity.get().Applied
-		if hasAdvanced && time.Since(savedAt) > 20*v.node.cfg.RaftTimeout {
-			savedAt = time.Now()
-			savedIndex = lastIndex
-			_ = v.node.identity.update(func(id *identity) { id.Applied = applied })
-		}
+		progress.recordIfDue()
 
 		_, hasLeader := v.node.Leader()
 		self, isMember := v.node.raft.Server(v.node.id)
@@ -551,6 +543,8 @@ func (n *node) checkLog(id *identity, path string) (fault string, err error) {
 		return faultDamaged, nil
 	case !complete:
 		return faultIncomplete, nil
+	case n.isRolledBack(*id):
+		return faultRolledBack, nil
 	default:
 		return "", nil
 	}

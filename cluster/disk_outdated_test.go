@@ -73,6 +73,10 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 			}
 			m.state = state
 		},
+		"both databases over the newer files": func(m *testNode, dir string, state *mapState) {
+			m.overwriteFiles(dir, logFile, journalFile)
+			m.state = state
+		},
 		"a copy over the newer files": func(m *testNode, dir string, state *mapState) {
 			m.overwriteFiles(dir, logFile, journalFile, identityFile)
 			m.state = state
@@ -96,12 +100,10 @@ func TestOutdatedDiskVotesAfterAllOthersAnswer(t *testing.T) {
 			ldr.mustPut("a", "2")
 			forgets.mustGet("a", "2")
 			eventually(t, func() error {
-				now, err := os.ReadFile(filepath.Join(forgets.dir, identityFile))
-				before, beforeErr := os.ReadFile(filepath.Join(dir, identityFile))
-				if err = errors.Join(err, beforeErr); err == nil && bytes.Equal(now, before) {
-					err = errors.New("the identity has not been written again")
+				if forgets.cluster.identity.get().Applied <= state.AppliedIndex() {
+					return errors.New("the identity has not been written again")
 				}
-				return err
+				return nil
 			})
 
 			ldr.kill()

@@ -72,8 +72,10 @@ type identity struct {
 	Fault string `json:"fault,omitempty"`
 	// VotesAfter is the latest term for which this disk may have lost a vote. The node votes only in later terms.
 	VotesAfter uint64 `json:"votes_after,omitempty"`
-	// Applied is a log index that the state has reached before, or has to reach again. See state_replay.go.
+	// Applied is a log index that the state has reached before. See disk_progress.go.
 	Applied uint64 `json:"applied,omitempty"`
+	// ReplayTo is a log index that a rewound state has to reach again. See state_replay.go.
+	ReplayTo uint64 `json:"replay_to,omitempty"`
 	// Seen holds the latest known boot of each peer, so that this node can detect when a peer's disk is outdated.
 	Seen map[model.NodeID]boot `json:"seen,omitempty"`
 

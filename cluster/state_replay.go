@@ -3,7 +3,7 @@ package cluster
 // A node whose state file is missing or is an old copy replays its log, and so passes through permissions that were
 // revoked long ago. The state can't tell that it is old, so the identity file remembers how far it had come.
 
-// detectRewoundState finds out during the start whether the state has lost entries. If so, it raises id.Applied to
+// detectRewoundState finds out during the start whether the state has lost entries. If so, it raises id.ReplayTo to
 // lastIndex, the end of the log, so that a restart in the middle of the replay comes to the same result.
 func (n *node) detectRewoundState(id *identity, lastIndex uint64) {
 	if n.state.Damage() != nil {
@@ -11,9 +11,9 @@ func (n *node) detectRewoundState(id *identity, lastIndex uint64) {
 	}
 
 	applied := n.state.AppliedIndex()
-	n.rewound = applied == 0 || applied < id.Applied
+	n.rewound = applied == 0 || applied < max(id.Applied, id.ReplayTo)
 	if n.rewound {
-		id.Applied = max(id.Applied, lastIndex)
+		id.ReplayTo = max(id.ReplayTo, lastIndex)
 	}
 }
 
@@ -21,13 +21,4 @@ func (n *node) detectRewoundState(id *identity, lastIndex uint64) {
 // since. Such a node must not authorize any request.
 func (n *node) IsReplaying() bool {
 	return n.rewound && !n.hasAppliedBoot()
-}
-
-// appliedToRemember returns the value that identity.Applied should have now.
-func (n *node) appliedToRemember() uint64 {
-	if n.IsReplaying() || n.state.Damage() != nil {
-		return n.identity.get().Applied
-	}
-
-	return n.state.AppliedIndex()
 }

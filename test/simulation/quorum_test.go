@@ -144,14 +144,21 @@ func voteWithOutdatedDisk(s *simulation) bool {
 	s.stop(forgetful)
 	oldDisk := forgetful.SaveDisk()
 	s.heal()
+	s.sleep(time.Second) // The node records its progress soon after its start.
 
 	s.crash(behind...)
 	img.Tag = "final"
 	s.require(retryTimeout, "a majority can't set a tag", func() error { return s.setTag(img) })
 	s.crash(s.nodes...)
 
-	s.destroy(forgetful)
-	if !s.oneIn(5) {
+	switch {
+	case s.oneIn(3):
+		s.notef("%s gets old copies of its databases", forgetful)
+		forgetful.RestoreDatabases(oldDisk)
+	case s.oneIn(5):
+		s.destroy(forgetful)
+	default:
+		s.destroy(forgetful)
 		s.notef("%s gets an old copy of its disk", forgetful)
 		forgetful.RestoreDisk(oldDisk)
 	}

@@ -468,6 +468,18 @@ func (x *Node) RestoreDisk(from string) {
 	}
 }
 
+// RestoreDatabases overwrites only the state and the Raft log with those from SaveDisk. Like cp, it keeps the inodes.
+func (x *Node) RestoreDatabases(from string) {
+	logFiles, err := filepath.Glob(filepath.Join(from, "raft.db*"))
+	x.cluster.Must(err)
+
+	for _, path := range append(logFiles, filepath.Join(from, datadir.StateFile)) {
+		content, err := os.ReadFile(path)
+		x.cluster.Must(err)
+		x.cluster.Must(os.WriteFile(filepath.Join(x.Dir, filepath.Base(path)), content, 0o600))
+	}
+}
+
 // StatePath returns the path of the node's state file.
 func (x *Node) StatePath() string { return filepath.Join(x.Dir, datadir.StateFile) }
 
