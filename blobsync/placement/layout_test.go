@@ -176,6 +176,18 @@ func TestDurableNeedsEnoughReplicasAndZones(t *testing.T) {
 	away := inZones("abcde")
 	away[3].Away, away[4].Draining = true, true
 
+	// In these layouts, zone b is down, and its vote has moved to zone a.
+	moved := inZones("aabc")
+	moved[2].Up, moved[2].Votes = false, false
+	movedWitness := slices.Clone(moved)
+	movedWitness[3].Capacity = 0
+
+	mainSite := inZones("aaabc")
+	mainSite[3].Votes, mainSite[3].NonVoter = false, true
+	mainSite[4].Votes, mainSite[4].NonVoter = false, true
+	mainSiteAndCache := slices.Clone(mainSite)
+	mainSiteAndCache[4].Capacity = 0
+
 	for name, c := range map[string]struct {
 		nodes  []model.Node
 		s      Settings
@@ -192,6 +204,12 @@ func TestDurableNeedsEnoughReplicasAndZones(t *testing.T) {
 		"a witness holds nothing":    {witness, Settings{Replicas: 3}, []model.NodeID{"a0", "c4"}, false},
 		"a witness votes":            {witness, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, false},
 		"no other zone has capacity": {alone, Settings{}, []model.NodeID{"a0", "a1"}, true},
+		"a vote has moved":           {moved, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, false},
+		"moved, with a second zone":  {moved, Settings{Replicas: 3}, []model.NodeID{"a0", "c3"}, true},
+		"moved, with a quorum of 1":  {moved, Settings{WriteQuorum: 1}, []model.NodeID{"a0"}, true},
+		"moved, with a witness":      {movedWitness, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, false},
+		"three zones, one votes":     {mainSite, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, false},
+		"two zones and a cache":      {mainSiteAndCache, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, true},
 		"absent nodes count":         {away, Settings{}, []model.NodeID{"a0", "b1"}, false},
 	} {
 		if got := New(c.nodes, c.s).Durable(c.copies); got != c.want {

@@ -22,7 +22,8 @@ func (l *Layout) Quorum() int {
 
 // Durable reports whether replicas on the given nodes are enough to acknowledge a push. There must be at least
 // l.Quorum() replicas. Unless the quorum is 1, replicas that are all in one zone aren't enough if the cluster could
-// otherwise survive the loss of that zone. Cache nodes, unknown IDs and duplicates are ignored.
+// survive the loss of that zone, now or after votes have moved. Cache nodes, unknown IDs and duplicates are
+// ignored.
 func (l *Layout) Durable(replicas []model.NodeID) bool {
 	storing := filter(l.storing, func(n *node) bool { return slices.Contains(replicas, n.ID) })
 	return l.durable(storing)
@@ -33,7 +34,8 @@ func (l *Layout) durable(replicas []*node) bool {
 }
 
 // lacksZone reports whether a push must wait for a replica in a second zone. That is the case if all replicas share one
-// zone, while a majority of the voters and at least one storage node are outside that zone.
+// zone, at least one storage node is outside it, and the cluster either spans three zones or has a majority of its
+// voters outside that zone.
 func (l *Layout) lacksZone(replicas []*node) bool {
 	if len(replicas) == 0 || l.Quorum() == 1 {
 		return false
@@ -42,6 +44,12 @@ func (l *Layout) lacksZone(replicas []*node) bool {
 	isOutside := func(n *node) bool { return n.zone != replicas[0].zone }
 	if slices.ContainsFunc(replicas, isOutside) || !slices.ContainsFunc(l.storing, isOutside) {
 		return false
+	}
+
+	// While one of three zones is down, its votes move to another zone. They move back as soon as it returns, whatever
+	// has been copied by then, so the current votes don't show which zones the cluster will outlive.
+	if l.hasThreeZones() {
+		return true
 	}
 
 	var votersInside, votersOutside int
@@ -59,6 +67,36 @@ func (l *Layout) lacksZone(replicas []*node) bool {
 	}
 
 	return votersOutside > votersInside
+}
+
+// hasThreeZones reports whether at least three zones store replicas, or at least three share the votes while all nodes
+// are up. The second case covers two sites with a cache node that breaks their ties.
+func (l *Layout) hasThreeZones() bool {
+	var voting []*node
+	for i := range l.nodes {
+		n := &l.nodes[i]
+
+		mayGetVote := n.weight > 0 && !n.NonVoter
+		if n.Votes || mayGetVote {
+			voting = append(voting, n)
+		}
+	}
+
+	return spansThreeZones(l.storing) || spansThreeZones(voting)
+}
+
+func spansThreeZones(nodes []*node) bool {
+	zones := make([]int, 0, 3)
+	for _, n := range nodes {
+		if !slices.Contains(zones, n.zone) {
+			zones = append(zones, n.zone)
+		}
+		if len(zones) == 3 {
+			return true
+		}
+	}
+
+	return false
 }
 
 // Targets is like Holders, but skips the nodes for which usable returns false. Each skipped node is replaced by the

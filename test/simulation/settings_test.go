@@ -52,8 +52,8 @@ func pushWithTooFewDisks(s *simulation) bool {
 	return true
 }
 
-// pushToOneZone fills all disks outside a zone that has two nodes. If the cluster would survive the loss of that zone,
-// a push must not be acknowledged until another zone has the image.
+// pushToOneZone fills all disks outside a zone that has two nodes. If the cluster has three zones, or would survive
+// the loss of that zone, a push must not be acknowledged until another zone has the image.
 func pushToOneZone(s *simulation) bool {
 	if len(filter(s.nodes, (*node).mayLead)) < 4 {
 		return false
@@ -67,7 +67,8 @@ func pushToOneZone(s *simulation) bool {
 
 	isOutside := func(x *node) bool { return x.zone() != "a" }
 	voters := s.voters()
-	if 2*len(filter(voters, isOutside)) <= len(voters) {
+	hasThreeZones := countZones(filter(s.nodes, (*node).stores)) >= 3
+	if !hasThreeZones && 2*len(filter(voters, isOutside)) <= len(voters) {
 		return false
 	}
 
@@ -79,7 +80,7 @@ func pushToOneZone(s *simulation) bool {
 
 	// While the leader promotes one node after another, the zone can briefly have half of the votes.
 	img := s.nextImage()
-	if s.push(inside[0], img) == nil && len(s.voters()) == len(voters) {
+	if s.push(inside[0], img) == nil && (hasThreeZones || len(s.voters()) == len(voters)) {
 		s.checkReplicas(img, outside, 1, "outside zone a when its push was acknowledged")
 	}
 	return true

@@ -182,3 +182,36 @@ func TestPushSurvivesTheLossOfItsZone(t *testing.T) {
 		}
 	})
 }
+
+// While one zone is down, its vote moves to a zone with two nodes, which then has a majority. The vote moves back when
+// the zone returns, so a push must not rely on the zone with the majority.
+func TestPushWaitsForASecondZoneAfterAVoteHasMoved(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartWithFlags(t, "--replicas=3", "--zone=a", "--zone=a", "--zone=b", "--zone=c --replication-rate=300kB")
+		zoneA, b, slow := c.Nodes[:2], c.Nodes[2], c.Nodes[3]
+
+		votes := func(x *harness.Node) bool {
+			isVoter := func(n model.Node) bool { return n.Name == x.Name && n.Votes }
+			return slices.ContainsFunc(zoneA[0].Cluster().Nodes(), isVoter)
+		}
+		c.Within(time.Minute, "each zone has one vote", func() bool {
+			return votes(b) && votes(slow) && votes(zoneA[0]) != votes(zoneA[1])
+		})
+
+		b.Kill()
+		c.Within(time.Minute, "zone a has two of three votes", func() bool {
+			return votes(zoneA[0]) && votes(zoneA[1]) && !votes(b)
+		})
+
+		img := harness.NewImage("team/app", "1", 1<<20)
+		c.Must(zoneA[0].PushPatiently(img))
+		for d := range img.Blobs {
+			if !slow.Holds(d) {
+				t.Errorf("after the push, only zone a has the blob %s, want a replica in zone c", d)
+			}
+		}
+
+		b.Start()
+		c.WaitReady()
+	})
+}
