@@ -48,6 +48,7 @@ func (s *Sync) Handler() http.Handler {
 	mux.HandleFunc("POST /blobs/inventory", peerrpc.Handler(maxMessageSize, s.takeInventory))
 	mux.HandleFunc("POST /blobs/ensure", h.serveEnsure)
 	mux.HandleFunc("POST /blobs/space", h.serveSpace)
+	mux.Handle("POST /blobs/room", peerrpc.Handler(maxMessageSize, h.serveRoom))
 	h.handleUploads(mux)
 
 	return mux

@@ -13,6 +13,7 @@ import (
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/cache"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -30,6 +31,8 @@ const (
 type Blobs struct {
 	*shared
 	open limits.Pool // limits the number of unfinished uploads on this node
+
+	overflows cache.LRU[oci.Repo, overflow] // see nodeForRetry
 }
 
 // Stat returns the metadata of a blob, or fsm.ErrBlobUnknown if the repository doesn't contain it. It needs a quorum
@@ -144,8 +147,9 @@ func (b *Blobs) Open(ctx context.Context, blob model.Blob, want blobsync.Want) (
 	return r, nil
 }
 
-// Put uploads a whole blob in one call, and links it to a repository. It returns oci.ErrDigestInvalid for a malformed
-// digest, and the errors of StartUpload and Upload.Commit.
+// Put uploads a whole blob in one call, and links it to a repository. If content is a DeclaredContent, Put
+// checks its length before reading it. Put returns oci.ErrDigestInvalid for a malformed digest, and the errors of
+// StartUpload and Upload.Commit.
 func (b *Blobs) Put(
 	ctx context.Context, caller propose.Caller, repo oci.Repo, d digest.Digest, content io.Reader,
 ) error {
@@ -159,7 +163,15 @@ func (b *Blobs) Put(
 	}
 	defer func() { _ = upload.Cancel() }() // Cancel has no effect after a successful Commit.
 
-	return upload.Commit(ctx, caller, d, Chunk{At: AtEnd, Content: content})
+	err = upload.Commit(ctx, caller, d, Chunk{At: AtEnd, Content: content})
+
+	tooLarge, isTooLarge := errors.AsType[*blobsync.TooLargeError](err)
+	mayForward := upload.Size() == 0 && !caller.Relayed // Nothing has been read from content.
+	if isTooLarge && tooLarge.Other != "" && mayForward {
+		return &ElsewhereError{Other: tooLarge.Other, Err: err}
+	}
+
+	return err
 }
 
 // Mount links a blob from one repository into another, so that the client doesn't have to upload it. If from is empty,

@@ -44,7 +44,13 @@ type Upload struct {
 // Chunk is a contiguous part of a blob that is being uploaded.
 type Chunk struct {
 	At      int64     // the offset of the chunk's first byte in the blob, or AtEnd
-	Content io.Reader // nil for an empty chunk
+	Content io.Reader // nil for an empty chunk; a DeclaredContent if its length is known
+}
+
+// DeclaredContent is content whose length the client has announced, so that it can be refused before it is read.
+type DeclaredContent struct {
+	io.Reader
+	Length int64 // in bytes; negative if it is unknown after all
 }
 
 // AtEnd is a value for Chunk.At that appends the chunk to whatever the upload has received so far.
@@ -99,6 +105,12 @@ func (b *Blobs) newUpload(
 	mayForward := !caller.Relayed
 	if mayForward && b.sync.LowOnSpace() {
 		if other := b.sync.OtherUploadNode(ctx); other != "" {
+			return Upload{}, &ElsewhereError{Other: other, Err: disk.ErrNoSpace}
+		}
+	}
+
+	if mayForward {
+		if other := b.nodeForRetry(ctx, repo); other != "" {
 			return Upload{}, &ElsewhereError{Other: other, Err: disk.ErrNoSpace}
 		}
 	}
@@ -175,26 +187,30 @@ func (u Upload) Cancel() error { return u.file.Cancel() }
 // Append adds a chunk to the upload. If reading the chunk fails, the upload keeps the bytes that were read.
 //
 // Append returns blobsync.ErrOffset if the chunk doesn't start where the upload ends, blobsync.ErrUploadBusy if another
-// request is still writing, blobsync.ErrUploadUnknown if the upload has ended, or disk.ErrNoSpace. If a quota is
-// exceeded, it cancels the upload and returns fsm.ErrQuota.
+// request is still writing, or blobsync.ErrUploadUnknown if the upload has ended. If the upload doesn't fit, Append
+// deletes its data, and returns fsm.ErrQuota, disk.ErrNoSpace or a *blobsync.TooLargeError.
 func (u Upload) Append(ctx context.Context, chunk Chunk) error {
 	if err := u.file.Lock(ctx, uploadLockTimeout); err != nil {
 		return err
 	}
 	defer u.file.Unlock()
 
-	return u.append(chunk)
+	if err := u.checkRoom(ctx, "", u.sizeAfter(chunk)); err != nil {
+		return err
+	}
+
+	return u.append(ctx, chunk)
 }
 
 // append writes a chunk to the upload's file. The caller must hold the file's lock.
-func (u Upload) append(chunk Chunk) error {
+func (u Upload) append(ctx context.Context, chunk Chunk) error {
 	if chunk.Content == nil {
 		return nil
 	}
 
 	content := &quotaReader{Reader: chunk.Content, check: u.checkQuota}
 	if _, err := u.file.Append(chunk.At, content); err != nil {
-		return fmt.Errorf("append to an upload: %w", err)
+		return fmt.Errorf("append to an upload: %w", u.endIfFull(ctx, err))
 	}
 	return nil
 }
@@ -260,11 +276,23 @@ func (u Upload) store(ctx context.Context, d digest.Digest, last Chunk) error {
 	}
 	defer u.file.Unlock()
 
+	declared := u.sizeAfter(last)
+	if err := u.checkRoom(ctx, d, declared); err != nil {
+		return err
+	}
+
 	// A chunk with the wrong offset may be a retry. In that case the upload is already complete and matches the digest.
-	err := u.append(last)
+	err := u.append(ctx, last)
 	wrongOffset := errors.Is(err, blobsync.ErrOffset)
 	if err != nil && !wrongOffset {
 		return err
+	}
+
+	// A stored blob would keep its space for a day, even if too few other nodes can take it.
+	if u.Size() > declared && !wrongOffset {
+		if err := u.checkRoom(ctx, d, u.Size()); err != nil {
+			return err
+		}
 	}
 
 	// The state machine also checks the quota for a new blob, but by then the file has already been stored.
@@ -280,7 +308,7 @@ func (u Upload) store(ctx context.Context, d digest.Digest, last Chunk) error {
 
 	switch {
 	case !errors.Is(err, blobsync.ErrDigestMismatch):
-		return err
+		return u.endIfFull(ctx, err)
 	case u.file.MayLackStart.Load():
 		_ = u.Cancel()
 		return ErrUploadLost

@@ -150,6 +150,8 @@ func New(cfg Config) *Images {
 	blobs := &Blobs{
 		shared: common,
 		open:   limits.Pool{Size: maxUploads, Patience: uploadIdleTimeout, Queue: maxWaiting, Wait: limits.QueueWait},
+
+		overflows: cache.New[oci.Repo, overflow](maxOverflows),
 	}
 	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
 	common.inspector = inspector

@@ -87,8 +87,9 @@ var responses = []struct {
 	{fsm.ErrNotMirrored, 503, Unavailable, retrySoon, "the upstream of this repository has just changed; try again"},
 	{fsm.ErrRepoExists, 409, Conflict, 0, "a repository already has this name; use another name"},
 	{fsm.ErrQuota, 403, Denied, 0,
-		"the repository has reached its quota; raise the quota, or delete images and have an administrator or owner run " +
-			"`pier storage gc --now` for the repository; `pier storage gc --now --untagged` also removes replaced images"},
+		"the repository has reached its quota; raise the quota, or, unless this image alone exceeds it, delete images " +
+			"and have an administrator or owner run `pier storage gc --now` for the repository; " +
+			"`pier storage gc --now --untagged` also removes replaced images"},
 	{fsm.ErrHeld, 409, Conflict, 0,
 		"a backup is running and needs all images; try again when it has ended, or in 10 minutes if it was killed"},
 	{fsm.ErrCommandInvalid, 400, Invalid, 0, "a value in this request is out of range"},
@@ -140,8 +141,7 @@ var responses = []struct {
 	{disk.ErrNoInodes, 408, Unavailable, retryMuchLater,
 		"the disk of this node is full: it has run out of inodes; delete files or push to another node"},
 	{disk.ErrNoSpace, 408, Unavailable, retryMuchLater,
-		"the disk of this node is full; push to another node, or free space with `pier storage gc --now`; " +
-			"`pier storage gc --now --untagged` also removes replaced images"},
+		"the disk of this node is full; try again or push to another node; `pier doctor` says what would free space"},
 	{blobsync.ErrLost, 503, Unavailable, retrySoon,
 		"the disk of this node lost the upload; start it again, preferably on another node"},
 	{disk.ErrFaulty, 408, Unavailable, retryMuchLater,
@@ -290,6 +290,15 @@ func fromContent(err error) *Error {
 // fromCluster returns the response for an error about replication or the cluster's availability, or nil for other
 // errors.
 func fromCluster(err error) *Error {
+	if tooLarge, ok := errors.AsType[*blobsync.TooLargeError](err); ok {
+		if tooLarge.Other != "" {
+			return &Error{Status: 408, Code: Unavailable, Message: tooLarge.Error(), RetryAfter: retrySoon}
+		}
+
+		// Clients would repeat the upload after status 408, and fill a disk each time.
+		return New(413, SizeInvalid, "%v", tooLarge)
+	}
+
 	if fewHolders, ok := errors.AsType[*blobsync.FewHoldersError](err); ok {
 		// As for a full disk, the status is 408 so that Docker and Podman show the message.
 		return New(408, Unavailable, "%v", fewHolders)

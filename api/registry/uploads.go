@@ -39,7 +39,7 @@ func (h *uploads) post(w http.ResponseWriter, r *http.Request, rt route, s *http
 		return err
 	}
 
-	// This node's disk is full, hangs or refuses writes, so another node becomes the owner of the upload.
+	// This node's disk lacks space, hangs or refuses writes, so another node becomes the owner of the upload.
 	rt.owner = elsewhere.Other
 	query.Del("mount")
 	relayed := r.Clone(r.Context())
@@ -78,7 +78,8 @@ func (h *uploads) start(
 		return err
 	}
 
-	if err := h.images.Blobs.Put(r.Context(), s.Who(), rt.repo, d, r.Body); err != nil {
+	content := images.DeclaredContent{Reader: r.Body, Length: r.ContentLength}
+	if err := h.images.Blobs.Put(r.Context(), s.Who(), rt.repo, d, content); err != nil {
 		return err
 	}
 
@@ -236,9 +237,11 @@ func readChunk(r *http.Request) (images.Chunk, error) {
 	case r.ContentLength == 0 && r.Method == http.MethodPut:
 		return images.Chunk{}, nil
 	case length < 0:
-		return images.Chunk{At: images.AtEnd, Content: r.Body}, nil
+		content := images.DeclaredContent{Reader: r.Body, Length: r.ContentLength}
+		return images.Chunk{At: images.AtEnd, Content: content}, nil
 	default:
-		return images.Chunk{At: offset, Content: &rangeBody{body: r.Body, length: length}}, nil
+		content := images.DeclaredContent{Reader: &rangeBody{body: r.Body, length: length}, Length: length}
+		return images.Chunk{At: offset, Content: content}, nil
 	}
 }
 

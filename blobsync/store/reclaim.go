@@ -22,3 +22,16 @@ func (s *Store) reclaim(lacks func(n int64) bool) {
 		s.Uploads.expire(idleTTLWhenFull)
 	}
 }
+
+// HasRoomFor reports whether a blob of size bytes would fit on the disk by itself, and leave the space that the next
+// upload needs to start. It counts unfinished uploads and all that reclaim could delete as free space, but deletes
+// nothing. If the free space can't be measured, HasRoomFor returns true, and leaves the problem to the write.
+func (s *Store) HasRoomFor(size int64) bool {
+	usage, err := s.Space.Usage()
+	if err != nil {
+		return true
+	}
+
+	room := usage.Free - usage.Reserve + s.Uploads.TotalBytes() - UploadSpace
+	return size <= room || size <= room+s.Removed.bytes()
+}

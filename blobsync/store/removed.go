@@ -19,6 +19,21 @@ func (r Removed) Purge() error {
 	return r.trim(func(string) bool { return true })
 }
 
+// bytes returns the total size of the blob files in removed/, as far as they can be listed.
+func (r Removed) bytes() (total int64) {
+	entries, _ := os.ReadDir(r.s.path("removed"))
+	for _, entry := range entries {
+		if _, isBlob := blobOf("removed", entry); !isBlob {
+			continue
+		}
+		if info, err := entry.Info(); err == nil {
+			total += info.Size()
+		}
+	}
+
+	return total
+}
+
 // expire removes files that have been in removed/ for removedTTL.
 func (r Removed) expire() error {
 	limit := timestamp(time.Now().Add(-removedTTL))

@@ -132,7 +132,7 @@ func newStore(cfg Config) *Store {
 
 	s.Uploads.Admit = s.Accepts
 	s.Space.Reclaim = s.reclaim
-	s.Space.Cached = s.Cache.evictableBytes
+	s.Space.Cached = func() int64 { return s.Cache.evictableBytes() + s.Tailed.Bytes() }
 
 	return s
 }

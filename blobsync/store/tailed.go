@@ -159,6 +159,16 @@ func (t *Tailed) SizeOf(name string) int64 {
 	return 0
 }
 
+// Bytes returns the total size of the copies.
+func (t *Tailed) Bytes() (total int64) {
+	for _, f := range t.all.Range {
+		if size, onDisk := f.(*TailedFile).progress(); onDisk {
+			total += size
+		}
+	}
+	return total
+}
+
 // removeOld removes the files that are left from before a restart. It ignores errors, because the next startup tries
 // again.
 func (t *Tailed) removeOld() {

@@ -318,7 +318,7 @@ type Upload struct {
 	lastUsed    time.Time
 	reported    int64 // the size that the client was last told
 	failedBytes int64 // how many bytes at the end of the file come from a request that has failed
-	brokeOff    bool  // whether the latest request has failed on the client's side
+	brokeOff    bool  // whether the latest request has failed
 }
 
 func (u *Upload) path() string { return u.s.path("uploads", u.name) }
@@ -342,6 +342,13 @@ func (u *Upload) Size() int64 {
 	return u.size
 }
 
+// IsCommitted reports whether the upload has become a blob.
+func (u *Upload) IsCommitted() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.digest != ""
+}
+
 // ReportSize is like Size, for a caller that tells the client where to continue.
 func (u *Upload) ReportSize() int64 {
 	u.mu.Lock()
@@ -357,7 +364,7 @@ func (u *Upload) noteOutcome(stored int64, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	u.brokeOff = err != nil && !disk.IsRefused(err)
+	u.brokeOff = err != nil
 	if err == nil {
 		u.failedBytes = 0
 	} else if stored > 0 {
@@ -600,7 +607,7 @@ func (u *Upload) removeIf(condition func() bool) bool {
 	u.mu.Unlock()
 
 	if hasFile {
-		_ = os.Remove(u.path())
+		_ = disk.Free(u.path()) // A slow node that tails the upload must not keep its space in use.
 		_ = os.Remove(u.path() + hashStateSuffix)
 	}
 

@@ -93,7 +93,7 @@ func (d *Disk) stat(dir string) (disk.Stats, error) {
 	return stats, nil
 }
 
-// blobBytes adds up the sizes of the node's blobs, including those that wait to be deleted.
+// blobBytes adds up the sizes of the node's blobs, including unfinished ones and those that wait to be deleted.
 func (d *Disk) blobBytes() int64 {
 	var total int64
 	add := func(_ string, entry fs.DirEntry, err error) error {
@@ -108,7 +108,7 @@ func (d *Disk) blobBytes() int64 {
 		return nil
 	}
 
-	for _, name := range []string{"blobs", "aside", "removed", "quarantine"} {
+	for _, name := range []string{"blobs", "aside", "removed", "quarantine", "uploads", "followed"} {
 		_ = filepath.WalkDir(filepath.Join(datadir.BlobDir(d.dataDir), name), add) // The callback never fails.
 	}
 	return total
