@@ -4,6 +4,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/oci"
 )
 
 // Unlike a push, the commands below never create a repository, and leave a mirrored repository mirrored. Scanners use
@@ -130,4 +132,22 @@ func (c *change) applyAsAttachment(repo repoID, push Command) (Result, error) {
 func isLocalAttachment(tx *bolt.Tx, repo repoID, h hash) bool {
 	manifest, _, err := read[manifestRecord](tx, tableManifests, repo.key(string(h)))
 	return err == nil && manifest.Subject != "" && !manifest.Partial
+}
+
+// IsLocalAttachment reports whether a manifest is an attachment that a client has pushed, rather than one from an
+// upstream. It returns false if the state can't be read.
+func (s *State) IsLocalAttachment(name oci.Repo, d digest.Digest) bool {
+	isLocal, _ := s.query(func(tx *bolt.Tx) (bool, error) {
+		return isLocalAttachment(tx, findRepo(tx, name), hashOf(d)), nil
+	})
+	return isLocal
+}
+
+// IsUploaded reports whether a client has uploaded a blob to a mirrored repository, for an attachment. It returns false
+// if the state can't be read.
+func (s *State) IsUploaded(name oci.Repo, d digest.Digest) bool {
+	isUploaded, _ := s.query(func(tx *bolt.Tx) (bool, error) {
+		return hasPrefix(tx, tableUploaded, findRepo(tx, name).key(string(hashOf(d)))), nil
+	})
+	return isUploaded
 }

@@ -19,9 +19,8 @@ var ErrUploadLost = errors.New("the node that had this upload has failed; restar
 // ErrBlobStranded is returned for a manifest if no reachable node has one of its blobs, even after a wait.
 var ErrBlobStranded = errors.New("the nodes that have one of the image's blobs can't be reached; " + uploadAgain)
 
-// uploadAgain says how to replace a missing layer. Repeating the same push often doesn't.
-const uploadAgain = "push the image again with `skopeo copy --all` or `regctl image copy --force-recursive`, " +
-	"because other clients may skip the layers of a manifest that exists"
+// uploadAgain says how to replace a missing layer. Repeating only the manifest's request doesn't.
+const uploadAgain = "push the image again with all its layers, for example with `skopeo copy --all`"
 
 // MissingLayersError refuses a manifest or an index whose layers the client has to upload again. One of its fields is
 // set.

@@ -22,6 +22,7 @@ import (
 //   - The push of an index waits for the replicas of its platforms' layers, as the push of a platform does.
 //   - Setting or restoring a tag only needs each layer to be reachable. It adds no content, and a rollback has to work
 //     in a cluster that can't make more replicas.
+//   - So does confirming a manifest to a client that is about to push it; see manifests_confirm.go.
 //
 // Renaming or restoring a whole repository isn't checked, because one broken image would hold up all the others.
 
@@ -91,16 +92,39 @@ func (r *Repositories) checkPullable(
 		return nil // A pull fetches the missing layers from the upstream.
 	}
 
-	turn, err := r.gate.inspections.Acquire(ctx, caller.Source, 1, nil)
+	needsAllLayers := func(platform digest.Digest) bool { return platform == image }
+
+	err := r.gate.checkLayers(ctx, caller, repo, image, needsAllLayers)
+	if unreachable, ok := errors.AsType[unreachableLayerError](err); ok {
+		return &model.UnavailableError{Reason: fmt.Sprintf("the image can't be pulled, because %v; "+
+			"start the nodes that are down, or %s", unreachable, uploadAgain)}
+	}
+	return err
+}
+
+// unreachableLayerError means that a layer of a stored image is lost, or only on nodes that are down.
+type unreachableLayerError struct{ layer digest.Digest }
+
+func (e unreachableLayerError) Error() string {
+	return "no reachable node has its layer " + e.layer.String()
+}
+
+// checkLayers is like checkPullable, but ignores upstreams, and returns an unreachableLayerError for a layer that it
+// can't find. needsAllLayers selects the platforms for which it returns a *MissingLayersError.
+func (g *Gate) checkLayers(
+	ctx context.Context, caller propose.Caller, repo oci.Repo, image digest.Digest,
+	needsAllLayers func(platform digest.Digest) bool,
+) error {
+	turn, err := g.inspections.Acquire(ctx, caller.Source, 1, nil)
 	if err != nil {
 		return err
 	}
 	defer caller.EndTurn(turn)
 
-	isDeleted := !r.inspector.Has(repo, image)
+	isDeleted := !g.inspector.Has(repo, image)
 	query := fsm.ImageQuery{Manifests: []digest.Digest{image}, WithTrash: isDeleted}
 
-	found, err := r.gate.imageBlobs(ctx, caller, repo, query)
+	found, err := g.imageBlobs(ctx, caller, repo, query)
 	if errors.Is(err, fsm.ErrTooManyManifests) {
 		return nil // An earlier version has accepted this index, and its deletion can be undone like any other.
 	}
@@ -108,22 +132,23 @@ func (r *Repositories) checkPullable(
 		return err
 	}
 
-	if !isDeleted && slices.Contains(found.Partial, image) && !r.state.IsComplete(repo, image) {
-		return &MissingLayersError{Platform: image}
+	for _, platform := range found.Partial {
+		if !isDeleted && needsAllLayers(platform) && !g.state.IsComplete(repo, platform) {
+			return &MissingLayersError{Platform: platform}
+		}
 	}
 
 	lookups, ctx := errgroup.WithContext(ctx)
 	lookups.SetLimit(concurrentLookups)
 
 	// An outage of the bucket stops no change of a tag, just as it stops no push.
-	for _, blob := range slices.DeleteFunc(found.Blobs, r.sync.IsInBucket) {
+	for _, blob := range slices.DeleteFunc(found.Blobs, g.sync.IsInBucket) {
 		lookups.Go(func() error {
-			if err := ctx.Err(); err != nil || r.sync.Reachable(ctx, blob) {
+			if err := ctx.Err(); err != nil || g.sync.Reachable(ctx, blob) {
 				return err
 			}
 
-			return &model.UnavailableError{Reason: fmt.Sprintf("the image can't be pulled, because no reachable node "+
-				"has its layer %s; start the nodes that are down, or %s", blob.Digest, uploadAgain)}
+			return unreachableLayerError{blob.Digest}
 		})
 	}
 

@@ -51,6 +51,10 @@ func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *htt
 		s.Request.Warn("only callers with the push permission can pull this image: " + found.Unsigned.Error())
 	}
 
+	if err := h.confirm(w, r, rt, s, found); err != nil {
+		return err
+	}
+
 	// Whoever pushes a manifest chooses its media type, so a browser might render it as HTML.
 	header := w.Header()
 	header.Set("Content-Security-Policy", "sandbox")

@@ -257,6 +257,11 @@ func (h *base) relayRequest(
 		out.Header.Set(model.HeaderScan, "true")
 	}
 
+	// The other node doesn't learn the scopes of the client's token.
+	if isManifestCheck(r, rt) {
+		out.Header.Set(model.HeaderPushing, string(intentOf(r, rt, s)))
+	}
+
 	if r.ContentLength == 0 {
 		out.Body = http.NoBody
 		return out

@@ -58,7 +58,11 @@ type blobOpener func(
 
 // findBlob looks up the route's blob, and returns it together with the function that opens it.
 func (h *base) findBlob(r *http.Request, rt route, s *httpguard.Session) (model.Blob, blobOpener, error) {
-	if mirrored := h.mirrorFor(rt, s); mirrored != nil {
+	mirrored := h.mirrorFor(rt, s)
+
+	// No upstream can replace the lost blob of an attachment that a client has pushed to a mirrored repository.
+	checksUpload := mirrored != nil && r.Method == http.MethodHead && h.state.IsUploaded(rt.repo, rt.digest)
+	if mirrored != nil && !checksUpload {
 		blob, err := mirrored.Stat(r.Context(), s.Who(), rt.digest)
 		return blob, mirrored.Open, err
 	}

@@ -121,6 +121,9 @@ func (a *attempt) send(req *http.Request) (*http.Response, error) {
 	if traceOf(req.Context()).inspects {
 		client.Header.Set(model.HeaderInspect, "true")
 	}
+	if traceOf(req.Context()).pushes {
+		client.Header.Set(model.HeaderPushing, "true")
+	}
 	return client.Do(req)
 }
 

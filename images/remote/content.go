@@ -13,6 +13,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -32,6 +33,8 @@ type Manifest struct {
 	MediaType string        `json:"mediaType"`
 	Size      int64         `json:"size"`
 	Body      []byte        `json:"-"` // nil after a HEAD request
+
+	needsPush bool // whether the response had model.HeaderPushAgain
 }
 
 // StatManifest looks up a tag or a digest with a HEAD request, which Docker Hub doesn't count as a pull. It falls back
@@ -121,6 +124,7 @@ func (c *Client) headManifest(ctx context.Context, repo, ref string) (Manifest, 
 
 	m := Manifest{MediaType: mediaTypeOf(resp), Size: resp.ContentLength}
 	m.Digest, _ = oci.ParseDigest(resp.Header.Get("Docker-Content-Digest"))
+	m.needsPush = resp.Header.Get(model.HeaderPushAgain) != ""
 
 	requested, _ := oci.ParseDigest(ref)
 	wrongDigest := requested != "" && requested != m.Digest

@@ -29,6 +29,9 @@ const uploadTimeout = 5 * time.Minute
 // violates a policy, and may still accept its push.
 var ErrHidden = errors.New("the registry refuses to say whether it has the manifest")
 
+// ErrPushAgain means that a Pier registry has a tag, but needs the tag's image once more, because it lacks a layer.
+var ErrPushAgain = errors.New("the registry asks for the image again")
+
 // Pusher pushes to one registry, as the OCI distribution specification describes. It needs only the pull and push
 // permissions, and never deletes anything. It is safe for concurrent use.
 //
@@ -47,7 +50,7 @@ func NewPusher(c *Client) *Pusher {
 }
 
 // Resolve returns the digest of the manifest that a tag or a digest refers to, or "" if the repository has no such
-// manifest. It can also fail with ErrHidden.
+// manifest. It can also fail with ErrHidden, or return ErrPushAgain together with the digest.
 func (p *Pusher) Resolve(ctx context.Context, repo, ref string) (digest.Digest, error) {
 	var m Manifest
 	err := p.do(ctx, repo, func(ctx context.Context) (err error) {
@@ -60,6 +63,10 @@ func (p *Pusher) Resolve(ctx context.Context, repo, ref string) (digest.Digest, 
 		return "", nil
 	case http.StatusForbidden, http.StatusPreconditionFailed:
 		return "", ErrHidden
+	}
+
+	if err == nil && m.needsPush {
+		return m.Digest, ErrPushAgain
 	}
 	return m.Digest, err
 }
@@ -288,6 +295,7 @@ func (p *Pusher) do(ctx context.Context, repo string, operation func(context.Con
 
 		traced, trace := withTrace(ctx, LongTimeout)
 		trace.inspects = true
+		trace.pushes = true
 
 		err := operation(traced)
 		if _, isLongPause := errors.AsType[*Error](err); err == nil || isLongPause {

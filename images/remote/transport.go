@@ -29,6 +29,8 @@ type trace struct {
 	isPaged bool
 	// inspects is set if the requests don't use the images, so that a Pier registry shouldn't count them as pulls.
 	inspects bool
+	// pushes is set if the requests are part of a push, so that a Pier registry confirms only what it will keep.
+	pushes bool
 	exchange
 }
 

@@ -46,15 +46,18 @@ func (p replication) PushManifest(ctx context.Context, repo string, m model.Mani
 // copyTagged stores the image by its digest. Its referrers then find their subject, and the tag can come last.
 func (p replication) copyTagged(ctx context.Context, w *walk, image Image) (tagChange, error) {
 	current, err := p.destination.resolve(ctx, w.destName, image.Tag)
-	if errors.Is(err, remote.ErrHidden) {
-		w.note(image.nameIn(w.displayName()), hiddenTagNote)
-	} else if err != nil {
-		return tagChange{}, err
-	}
 
-	if current != "" {
+	switch {
+	case errors.Is(err, remote.ErrHidden):
+		w.note(image.nameIn(w.displayName()), hiddenTagNote)
+	case errors.Is(err, remote.ErrPushAgain):
+		// The image doesn't count as found, so copyManifest asks for each of its parts.
+	case err != nil:
+		return tagChange{}, err
+	case current != "":
 		w.foundAtDest.offer(current, struct{}{})
 	}
+
 	if current == "" || current != image.Digest {
 		image, err = p.source.refresh(ctx, w.name, image)
 		if err != nil {

@@ -9,6 +9,14 @@ const HeaderPushed = "Pier-Pushed"
 // used. Any value that isn't empty has this effect.
 const HeaderInspect = "Pier-Inspect"
 
+// HeaderPushing, with the value "true", says that the sender of a HEAD request for a manifest will skip its push if the
+// manifest exists. With "false", it says that the sender only looks the manifest up.
+const HeaderPushing = "Pier-Pushing"
+
+// HeaderPushAgain is in the response to a pusher's HEAD request for a tag, if the request has HeaderInspect and the
+// tag's image needs another push. Other pushers get status 404 instead. Its value is "true".
+const HeaderPushAgain = "Pier-Push-Again"
+
 // HeaderSparse and HeaderKeep are optional headers in the PUT request for a manifest. With the value "true", they set
 // the options of fsm.ImportManifest. HeaderKeep also needs the admin
 // permission on the repository, so the response repeats HeaderKeep if that header was applied.

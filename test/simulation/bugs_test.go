@@ -173,6 +173,13 @@ var bugs = []bug{
 	}},
 	{"one-zone-is-enough", []edit{
 		{"blobsync/placement/quorum.go", "votersOutside > votersInside", "false"},
+		{"blobsync/placement/quorum.go", "if l.hasThreeZones() {", "if false {"},
+	}},
+	{"old-databases-vote", []edit{
+		{"cluster/disk_outdated.go", "case n.isRolledBack(*id):", "case false:"},
+	}},
+	{"pusher-is-promised-a-deleted-image", []edit{
+		{"images/manifests_confirm.go", "if fate == fsm.FateRemoved {", "if false {"},
 	}},
 	{"write-quorum-is-at-most-two", []edit{
 		{"blobsync/placement/quorum.go", "len(replicas) >= l.Quorum()", "len(replicas) >= min(2, l.Quorum())"},

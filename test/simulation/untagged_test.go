@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"net/http"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/model"
 )
 
 // The model of the keep-untagged rule follows docs/concepts/garbage-collection.md, and shares no code with Pier. All
@@ -73,7 +75,7 @@ func keepUntaggedImages(s *simulation) bool {
 
 	actions := []func(){
 		m.pushToTag, m.pushToTag, m.pushToTag, m.pushByDigest, m.addTag, m.deleteTag, m.pullImage, m.pullHalfway,
-		m.changeRule, m.changeRule, m.wait, m.wait, m.collectNow, m.disturb,
+		m.changeRule, m.changeRule, m.wait, m.wait, m.collectNow, m.disturb, m.pushAgain,
 	}
 	for range 14 {
 		pick(s, actions)()
@@ -174,6 +176,40 @@ func (m *untaggedModel) deleteTag() {
 
 	request := client.DeleteRequest{Repository: m.name, Tags: []client.TagAt{{Tag: tag}}}
 	m.loseTag(tag, m.during(func() { mustCall(m.simulation, client.DeleteImages, request) }), false)
+}
+
+// pushAgain pushes an image by its digest as crane does, which skips the push if the manifest exists. Either way, the
+// rule must cover the image afterwards. Half of the time, the image has just lost its tag.
+func (m *untaggedModel) pushAgain() {
+	if m.oneIn(2) {
+		m.deleteTag()
+	}
+
+	candidates := filter(m.safeImages(), func(img *modelImage) bool { return len(img.tags) == 0 && !img.isCache })
+	if len(candidates) == 0 || !m.isFinalized() {
+		return
+	}
+
+	img := pick(m.simulation, candidates)
+	byDigest := img.image
+	byDigest.Tag = img.Digest.String()
+
+	when := m.during(func() {
+		via := m.anyNode().patient
+		response, _, err := via.Do(http.MethodHead, "/v2/"+m.name+"/manifests/"+byDigest.Tag, nil,
+			model.HeaderPushing, "true")
+		m.must("ask whether a manifest exists", err)
+
+		if response.StatusCode != http.StatusOK {
+			m.must("push by digest again", via.Push(byDigest))
+		} else if !img.isCovered {
+			m.failf("a pusher was told that %s exists, although it is due for removal", m.describe(img))
+		}
+		m.sleep(12 * minute) // The request also counts as a pull, and nodes report their pulls every ten minutes.
+	})
+
+	img.isCovered = true
+	img.pulled = &when
 }
 
 func (m *untaggedModel) pullImage() {

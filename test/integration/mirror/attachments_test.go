@@ -3,6 +3,7 @@ package mirror_test
 import (
 	"fmt"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 
@@ -204,5 +205,32 @@ func TestFullQuotaAdmitsScansOfMirroredImages(t *testing.T) {
 			Tool: "grype", Role: model.ScanReport, MediaType: "application/sarif+json", Document: []byte(`{"runs":[]}`),
 		})
 		s.Must(err)
+	})
+}
+
+func TestPusherIsToldOfALostAttachmentButFindsItsMirroredImage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		x := s.Nodes[0]
+		img, report := s.cacheWithReport()
+
+		wantHead := func(status int, path string) {
+			t.Helper()
+			_, _, err := x.Want(status, "HEAD", "/v2/hub/app/"+path, nil, model.HeaderPushing, "true")
+			s.Must(err)
+		}
+		wantHead(http.StatusOK, "manifests/"+report.Digest.String())
+
+		s.Quiesce()
+		s.Must(os.Remove(x.BlobPath(largestLayer(img))))
+		s.Must(os.Remove(x.BlobPath(largestLayer(report))))
+
+		wantHead(http.StatusOK, "manifests/"+img.Digest.String())
+		wantHead(http.StatusNotFound, "manifests/"+report.Digest.String())
+		wantHead(http.StatusNotFound, "blobs/"+largestLayer(report).String())
+
+		s.Must(x.Push(report))
+		s.Must(x.Pull(img))
+		wantHead(http.StatusOK, "manifests/"+report.Digest.String())
 	})
 }

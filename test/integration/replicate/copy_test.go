@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -583,5 +584,30 @@ func TestSelectionThatMatchesNothingFails(t *testing.T) {
 		if _, err := s.tryCopy(selecting("app:v*")); !transfer.SourceLacks(err) {
 			s.T.Errorf("the copy returned %v, want an error that says that nothing matches", err)
 		}
+	})
+}
+
+func TestCopyRepairsALayerThatAnotherPierHasLost(t *testing.T) {
+	withSite(t, func(s *site) {
+		x := s.usePier()
+		img := s.push(harness.NewMultiPlatformImage("team/app", "v1", 100))
+		s.copy(selecting("**"))
+
+		loseLayer := func() {
+			s.Quiesce()
+			s.Must(os.Remove(x.BlobPath(img.AnyBlob())))
+		}
+
+		loseLayer()
+		s.copy(selecting("**"))
+		s.wantImages(img)
+
+		// The broken image must not keep its tag from moving either.
+		loseLayer()
+		next := s.push(newImage("team/app", "v1"))
+		s.copy(selecting("**"))
+		s.wantImages(next)
+
+		s.Must(x.Push(withTag(img, "old")))
 	})
 }
