@@ -18,6 +18,9 @@ import (
 // therefore deleted before the client gets the error. The nodes that tail the upload then delete their copies too.
 
 const (
+	// negligibleUpload is the size in bytes up to which deleting an upload would help no other push.
+	negligibleUpload = 4 << 10
+
 	// overflowTTL is how long a node expects a client to repeat an upload that was too large for its disk.
 	overflowTTL = 5 * time.Minute
 	// maxOverflows is for how many repositories a node remembers such an upload.
@@ -81,10 +84,10 @@ func (u Upload) endIfFull(ctx context.Context, err error) error {
 	return err
 }
 
-// discard deletes the data of an upload that was refused. An empty upload stays open, so that a client that repeats
-// only its last request learns the cause again.
+// discard deletes the data of an upload that was refused. An upload that has hardly begun stays open, so that a client
+// that repeats only its last request learns the cause again, or succeeds.
 func (u Upload) discard() {
-	if u.Size() > 0 {
+	if u.Size() > negligibleUpload {
 		_ = u.Cancel()
 	}
 }

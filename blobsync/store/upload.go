@@ -318,7 +318,7 @@ type Upload struct {
 	lastUsed    time.Time
 	reported    int64 // the size that the client was last told
 	failedBytes int64 // how many bytes at the end of the file come from a request that has failed
-	brokeOff    bool  // whether the latest request has failed
+	brokeOff    bool  // whether the latest request has failed on the client's side
 }
 
 func (u *Upload) path() string { return u.s.path("uploads", u.name) }
@@ -364,7 +364,7 @@ func (u *Upload) noteOutcome(stored int64, err error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 
-	u.brokeOff = err != nil
+	u.brokeOff = err != nil && !disk.IsRefused(err)
 	if err == nil {
 		u.failedBytes = 0
 	} else if stored > 0 {

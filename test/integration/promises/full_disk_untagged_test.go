@@ -50,8 +50,8 @@ func TestAdviceFreesADiskThatUntaggedImagesFill(t *testing.T) {
 		}
 
 		next := harness.NewImage("team/app", "next", 1000)
-		if err := x.Push(next); err == nil || !strings.Contains(err.Error(), removeUntagged) {
-			t.Errorf("push to a full disk = %v, want an error that names %s", err, removeUntagged)
+		if err := x.Push(next); err == nil || !strings.Contains(err.Error(), "`pier doctor`") {
+			t.Errorf("push to a full disk = %v, want an error that leads to the doctor's advice", err)
 		}
 
 		c.Must(client.Collect.Run(t.Context(), x.Control(), client.CollectRequest{Untagged: true}))
