@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strings"
 
-	"pier/api/access/auth"
 	"pier/api/access/httpguard"
 	"pier/images"
 	"pier/internal/model"
@@ -46,7 +45,7 @@ func (h *manifests) confirm(
 		return nil
 	}
 
-	purpose := intentOf(r, rt, s)
+	purpose := intentOf(r, rt, s.TokenPurpose(rt.repo))
 	if purpose == lookingUp {
 		return nil
 	}
@@ -71,37 +70,26 @@ func (h *manifests) confirm(
 }
 
 // intentOf works out why a client has sent a HEAD request for a manifest.
-func intentOf(r *http.Request, rt route, s *httpguard.Session) intent {
+func intentOf(r *http.Request, rt route, token httpguard.TokenPurpose) intent {
 	if rt.ns != "" {
 		return lookingUp // A mirror only serves pulls.
 	}
 
-	return classifyCheck(r, rt, s.Caller().Scope)
-}
-
-// classifyCheck implements intentOf. scope is nil if the request has no token.
-func classifyCheck(r *http.Request, rt route, scope *auth.TokenScope) intent {
 	switch declared := intent(r.Header.Get(model.HeaderPushing)); declared {
 	case lookingUp, pushing, maybePushing:
 		return declared
 	}
 
-	var rights auth.Right
-	if scope != nil {
-		rights = scope.Repositories[string(rt.repo)]
-	}
-	hasPushScope := rights&(auth.Push|auth.Scan) != 0
-
 	// oras also has the push scope while it looks up a tag to attach to, or a manifest to delete.
 	isORAS := strings.HasPrefix(r.UserAgent(), "oras")
-	if isORAS && (rt.tag != "" || rights&auth.Delete != 0) {
+	if isORAS && (rt.tag != "" || token.Deletes) {
 		return lookingUp
 	}
 
 	switch {
-	case hasPushScope:
+	case token.Pushes:
 		return pushing
-	case scope != nil:
+	case token.HasToken:
 		return lookingUp
 	case acceptsOneType(r), strings.Contains(r.UserAgent(), "go-containerregistry"):
 		return pushing

@@ -259,7 +259,7 @@ func (h *base) relayRequest(
 
 	// The other node doesn't learn the scopes of the client's token.
 	if isManifestCheck(r, rt) {
-		out.Header.Set(model.HeaderPushing, string(intentOf(r, rt, s)))
+		out.Header.Set(model.HeaderPushing, string(intentOf(r, rt, s.TokenPurpose(rt.repo))))
 	}
 
 	if r.ContentLength == 0 {

@@ -187,7 +187,8 @@ func TestPushSurvivesTheLossOfItsZone(t *testing.T) {
 // the zone returns, so a push must not rely on the zone with the majority.
 func TestPushWaitsForASecondZoneAfterAVoteHasMoved(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.StartWithFlags(t, "--replicas=3", "--zone=a", "--zone=a", "--zone=b", "--zone=c --replication-rate=300kB")
+		c := harness.StartWithFlags(t, "--replicas=3",
+			"--zone=a", "--zone=a", "--zone=b", "--zone=c --replication-rate=300kB")
 		zoneA, b, slow := c.Nodes[:2], c.Nodes[2], c.Nodes[3]
 
 		votes := func(x *harness.Node) bool {
