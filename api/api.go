@@ -160,6 +160,8 @@ func New(
 		poolCollector("headers", &a.conns.headers),
 		poolCollector("requests", &a.pools.Requests),
 		poolCollector("transfers", &a.pools.Transfers),
+		poolCollector("reports", &imgs.Reports.Budget().Ordinary),
+		poolCollector("large_reports", &imgs.Reports.Budget().Large),
 		collectorFunc(a.collectFindings),
 		expiryCollector(control),
 		upstreamCollector(m),

@@ -8,6 +8,7 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/propose"
+	"pier/images/report"
 	"pier/internal/oci"
 )
 
@@ -131,6 +132,7 @@ func (g *Gate) inspect(ctx context.Context, caller propose.Caller, cmd fsm.Comma
 	}
 	defer caller.EndTurn(turn)
 
+	ctx = report.WithClient(ctx, caller.Source)
 	if rename, ok := cmd.(fsm.RenameRepository); ok {
 		return g.inspectRename(ctx, caller, rename)
 	}

@@ -36,8 +36,8 @@ const (
 	changeCost = 128 << 10
 )
 
-// Config holds the dependencies of Images. All fields except RequestPulls, AuditRetention, Hour and Outcomes are
-// required.
+// Config holds the dependencies of Images. All fields except RequestPulls, AuditRetention, Hour, Resources and
+// Outcomes are required.
 type Config struct {
 	ID    model.NodeID // the ID of this node
 	State *fsm.State
@@ -52,6 +52,8 @@ type Config struct {
 	// Hour is the length of a cluster hour, and defaults to an hour. Tests shorten it so that leases expire sooner. The
 	// intervals for sweeps and for recording pulls shrink in proportion.
 	Hour time.Duration
+	// Resources decides how much memory the reading of reports may take.
+	Resources limits.Resources
 	// Outcomes receives the results of the background work. It may be nil.
 	Outcomes *outcome.Tracker
 	Logger   *slog.Logger
@@ -155,12 +157,8 @@ func New(cfg Config) *Images {
 	}
 	inspector := inspect.NewReader(cfg.State, blobs.OpenIfHeld)
 	common.inspector = inspector
-	reports := report.NewReader(cfg.State, inspector, blobs.OpenIfHeld)
-	manifests.scans = &Scans{
-		shared:      common,
-		reports:     reports,
-		comparisons: limits.Pool{Size: maxWaiting, Share: 1, Queue: maxWaiting, Wait: limits.QueueWait},
-	}
+	reports := report.NewReader(cfg.State, inspector, blobs.OpenIfHeld, cfg.Resources)
+	manifests.scans = &Scans{shared: common, reports: reports}
 	common.gate.scans = manifests.scans
 	builds := &Builds{state: cfg.State, inspector: inspector, signatures: manifests.signatures, reports: reports}
 

@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/images/propose"
+	"pier/images/report"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -111,6 +112,11 @@ func (m *Manifests) Put(
 	if err != nil {
 		return fsm.PutManifestResult{}, err
 	}
+
+	if parsed.Subject != "" || slices.ContainsFunc(cmd.Tags, inspect.IsAttachmentTag) {
+		ctx = report.WithClient(ctx, caller.Source) // The push of an attachment may read reports.
+	}
+
 	cmd.MediaType = parsed.MediaType
 	isCopy := push.Copy
 	push.Copy = isCopy && parsed.Subject != "" // Only the authors of attachments matter.

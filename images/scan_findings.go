@@ -55,13 +55,6 @@ func (s *Scans) newFindings(
 		return nil, IgnoreUnknown(err)
 	}
 
-	// A small manifest can name a large report, and each comparison holds all findings of the image.
-	turn, err := s.comparisons.Acquire(ctx, caller.Source, 1, nil)
-	if err != nil {
-		return nil, err
-	}
-	defer caller.EndTurn(turn)
-
 	comparison, err := s.reports.Compare(ctx, cmd.Repo, arrival)
 	if err != nil {
 		return nil, documentUnavailable(err)
@@ -75,12 +68,18 @@ func (s *Scans) newFindings(
 		return nil, err
 	}
 
-	affected := selectAffected(ctx, comparison, subject.Digest, holders)
+	affected, err := selectAffected(ctx, comparison, subject.Digest, holders)
+	if err != nil {
+		return nil, documentUnavailable(err)
+	}
 	if len(affected) == 0 {
 		return nil, nil
 	}
 
-	findings := describeChanges(comparison)
+	findings, err := describeChanges(ctx, comparison)
+	if err != nil {
+		return nil, documentUnavailable(err)
+	}
 	findings.Report = cmd.Digest
 	nameImages(findings, affected)
 
@@ -166,34 +165,50 @@ func (s *Scans) holdersOf(repo oci.Repo, d digest.Digest) ([]holder, error) {
 }
 
 // selectAffected returns the holders of a subject that don't dismiss all changes.
-func selectAffected(ctx context.Context, c *report.Comparison, subject digest.Digest, holders []holder) []holder {
+func selectAffected(
+	ctx context.Context, c *report.Comparison, subject digest.Digest, holders []holder,
+) ([]holder, error) {
 	judged := min(len(holders), maxJudgedImages)
 
 	var affected []holder
 	for _, h := range holders[:judged] {
-		if c.Affects(ctx, h.digest) {
+		isAffected, err := c.Affects(ctx, h.digest)
+		if err != nil {
+			return nil, err
+		}
+		if isAffected {
 			affected = append(affected, h)
 		}
 	}
+	if judged == len(holders) {
+		return affected, nil
+	}
 
-	if judged < len(holders) && c.Affects(ctx, subject) {
+	isAffected, err := c.Affects(ctx, subject)
+	if isAffected {
 		affected = append(affected, holders[judged:]...)
 	}
-	return affected
+	return affected, err
 }
 
 // describeChanges fills in the fields of an event that come from the report.
-func describeChanges(c *report.Comparison) *fsm.NewFindings {
+func describeChanges(ctx context.Context, c *report.Comparison) (*fsm.NewFindings, error) {
+	open, changes, done, err := c.Results(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+
 	findings := &fsm.NewFindings{Tool: shorten(c.Tool), IsFirstScan: c.IsFirst}
 
-	for _, finding := range c.Open() {
+	for _, finding := range open {
 		findings.Total[slices.Index(fsm.Severities, finding.Severity.String())]++
 		if finding.Fixed != "" {
 			findings.Fixable++
 		}
 	}
 
-	for _, change := range c.Changes() {
+	for _, change := range changes {
 		findings.New[slices.Index(fsm.Severities, change.Severity.String())]++
 
 		// One vulnerability often affects several packages from the same source.
@@ -202,7 +217,7 @@ func describeChanges(c *report.Comparison) *fsm.NewFindings {
 			findings.Worst = append(findings.Worst, describeChange(change))
 		}
 	}
-	return findings
+	return findings, nil
 }
 
 func describeChange(change report.Change) fsm.Finding {

@@ -117,7 +117,9 @@ func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, 
 	trust := s.newTrust(isScanner, gate.Namespace, gate.Trusted)
 	trust.RulesOf = image.Repo
 
-	platforms := s.reports.SummarizeFor(ctx, repo, image.Digest, trust)
+	platforms, done := s.reports.Platforms(ctx, report.Selection{Repo: repo, Image: image.Digest, Trust: trust})
+	defer done()
+
 	if err := ignoreBudget(inspection.Err()); err != nil {
 		return err
 	}
@@ -127,12 +129,13 @@ func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, 
 	threshold := report.Threshold{FailOn: gate.FailOn, Fixable: gate.Fixable, AllowUnknown: gate.AllowUnknown}
 	summary := report.Combine(platforms)
 
+	var rejected []string
 	for _, finding := range summary.Findings {
 		if threshold.Rejects(finding.Severity, finding.Fixed != "") {
-			refusal.Findings = append(refusal.Findings, finding.ID)
+			rejected = append(rejected, finding.ID)
 		}
 	}
-	refusal.Findings = slices.Compact(slices.Sorted(slices.Values(refusal.Findings)))
+	refusal.nameFindings(rejected)
 
 	if summary.IsPending() && !summary.Truncated {
 		reason := fmt.Sprintf("the attachment %s can't be read right now; try again", refusal.nameOf(summary.Pending[0]))

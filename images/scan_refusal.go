@@ -17,10 +17,11 @@ import (
 type ScanGateError struct {
 	Image Reference
 	Gate  fsm.ScanGate
-	// Findings holds the IDs of the vulnerabilities that fail the gate. If there are none, Caveats says what is wrong with
-	// the scans of the first platform that fails.
-	Findings []string
-	Caveats  []report.Caveat
+	// Findings holds the first few IDs of the vulnerabilities that fail the gate, and MoreFindings counts the others. If
+	// there are none, Caveats says what is wrong with the scans of the first platform that fails.
+	Findings     []string
+	MoreFindings int
+	Caveats      []report.Caveat
 	// AwaitsScan reports that the obstacle is a missing scan, or content that a mirror has yet to download for it.
 	AwaitsScan bool
 
@@ -35,13 +36,22 @@ func (e *ScanGateError) Error() string {
 			e.Image, e.Gate.Pattern, report.JoinCaveats(e.Caveats), e.advice)
 	}
 
-	named := strings.Join(e.Findings[:min(len(e.Findings), maxNamedFindings)], ", ")
-	if more := len(e.Findings) - maxNamedFindings; more > 0 {
-		named += fmt.Sprintf(" and %d more", more)
+	named := strings.Join(e.Findings, ", ")
+	if e.MoreFindings > 0 {
+		named += fmt.Sprintf(" and %d more", e.MoreFindings)
 	}
 	return fmt.Sprintf("%s may not point at an image with findings rated %s or worse (policy %s), and %s has %s; "+
 		"update the packages, or ask %s to run `pier scan allowlist add`",
 		e.Image, e.Gate.FailOn, e.Gate.Pattern, e.nameOf(e.Image.Digest), named, managersOf(e.Gate.Namespace))
+}
+
+// nameFindings keeps only the IDs that the message names, because the error outlives the turn for reading the reports.
+func (e *ScanGateError) nameFindings(ids []string) {
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+
+	e.Findings = slices.Clone(ids[:min(len(ids), maxNamedFindings)])
+	e.MoreFindings = len(ids) - len(e.Findings)
 }
 
 func (e *ScanGateError) nameOf(d digest.Digest) Reference {

@@ -16,7 +16,6 @@ import (
 	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/images/report"
-	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -42,8 +41,6 @@ type Scans struct {
 	*shared
 	reports *report.Reader
 	authors atomic.Pointer[Authors]
-	// comparisons lets each client have one pushed report compared at a time. Other clients don't wait for it.
-	comparisons limits.Pool
 }
 
 // ScanResult is an attachment that a scanner has pushed.
@@ -87,7 +84,7 @@ func (s *Scans) seriesOf(ctx context.Context, repo oci.Repo, result ScanResult) 
 		return declared
 	}
 
-	document, err := s.reports.Read(ctx, repo, result.Document)
+	document, err := s.reports.Header(ctx, repo, result.Document)
 	if err != nil || !isScanOutput(document) {
 		return series{}
 	}
@@ -109,7 +106,7 @@ func (s *Scans) isFailure(ctx context.Context, repo oci.Repo, result ScanResult)
 		return true
 	}
 
-	document, err := s.reports.Read(ctx, repo, result.Document)
+	document, err := s.reports.Header(ctx, repo, result.Document)
 	return err == nil && document.Failed
 }
 
@@ -128,7 +125,7 @@ func (s *Scans) replacedBy(ctx context.Context, repo oci.Repo, result ScanResult
 
 func isScanOutput(document *report.Report) bool {
 	kinds := []report.Kind{report.KindScan, report.KindSBOM, report.KindAnalysis}
-	return slices.Contains(kinds, document.Kind) && len(document.Statements) == 0
+	return slices.Contains(kinds, document.Kind) && !document.HasStatements()
 }
 
 // admitResult checks an attachment against the limits for scans, and returns its command without the manifest. An
@@ -185,14 +182,8 @@ func (s *Scans) confirms(
 		return false
 	}
 
-	before, errBefore := s.reports.Read(ctx, repo, earlier[i].Document)
-	after, errAfter := s.reports.Read(ctx, repo, result.Document)
-	if errBefore != nil || errAfter != nil || !isScanOutput(after) || before.Kind != after.Kind {
-		return false
-	}
-
-	hasSamePackages := after.Kind != report.KindSBOM || slices.Equal(before.Packages, after.Packages)
-	return hasSamePackages && after.HasSameFindings(before)
+	after, err := s.reports.Header(ctx, repo, result.Document)
+	return err == nil && isScanOutput(after) && s.reports.SayTheSame(ctx, repo, earlier[i].Document, result.Document)
 }
 
 // checkResult returns an error unless a manifest with one layer is an SBOM, a report or the mark of a failure.
@@ -214,7 +205,7 @@ func (s *Scans) checkResult(ctx context.Context, repo oci.Repo, manifest inspect
 		return refuseResult("its artifact type names no format of SBOMs or reports")
 	}
 
-	document, err := s.reports.Read(ctx, repo, layer)
+	document, err := s.reports.Header(ctx, repo, layer)
 	switch {
 	case errors.Is(err, report.ErrPending):
 		return documentUnavailable(err)

@@ -17,6 +17,7 @@ import (
 	"pier/api/request"
 	"pier/cluster"
 	"pier/images/propose"
+	"pier/images/report"
 	"pier/internal/jsonlimit"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -191,6 +192,7 @@ func (e *endpoint) perform(ctx context.Context, a *Admin, s *httpguard.Session, 
 		}
 	}
 
+	ctx = report.WithClient(ctx, s.Request.Source)
 	response, err := a.auditor.audited(ctx, s, call, e.handle)
 	if err != nil {
 		return response, err

@@ -128,8 +128,8 @@ func (rs Repositories) addContents(ctx context.Context, image *client.Image, inf
 			selected.Platform.Digest = "" // The verdict covers all platforms, unless the caller has asked for one.
 		}
 
-		summaries := rs.images.Reports.Summarize(ctx, repo, info.Digest)
-		addFindings(image, report.ForPlatform(summaries, selected.Platform.Digest))
+		covered := report.Selection{Repo: repo, Image: info.Digest, Platform: selected.Platform.Digest}
+		rs.addFindings(ctx, image, covered)
 	}
 
 	addConfiguration(image, selected.Manifest, config)
@@ -184,7 +184,10 @@ func countFindings(summary report.Summary) *client.ImageFindings {
 }
 
 // addFindings adds what the reports say.
-func addFindings(image *client.Image, summary report.Summary) {
+func (rs Repositories) addFindings(ctx context.Context, image *client.Image, covered report.Selection) {
+	summary, done := rs.images.Reports.Summarize(ctx, covered)
+	defer done()
+
 	findings := countFindings(summary)
 	image.Findings = findings
 

@@ -203,8 +203,8 @@ func (f Finder) countScan(
 	}
 
 	scan := report.Scan{Repo: repo, Image: image, Platform: platform, Attachment: digest.Digest(in.Report)}
-	shown, shownErr := f.images.Reports.SummarizeScan(ctx, scan, nil)
-	gated, gatedErr := f.images.Reports.SummarizeScan(ctx, scan, trust)
+	shown, shownErr := f.scanCounts(ctx, scan, nil)
+	gated, gatedErr := f.scanCounts(ctx, scan, trust)
 
 	err = cmp.Or(shownErr, gatedErr)
 	switch {
@@ -215,10 +215,16 @@ func (f Finder) countScan(
 		return client.ScanFindings{}, &model.UnavailableError{Reason: reason, Err: err}
 	}
 
-	return client.ScanFindings{Counts: scanCounts(shown), Gate: scanCounts(gated)}, nil
+	return client.ScanFindings{Counts: shown, Gate: gated}, nil
 }
 
-func scanCounts(summary report.Summary) *client.ScanCounts {
+func (f Finder) scanCounts(ctx context.Context, scan report.Scan, trust *report.Trust) (*client.ScanCounts, error) {
+	summary, done, err := f.images.Reports.SummarizeScan(ctx, scan, trust)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+
 	verdict, caveats := summary.Verdict()
 	counts := &client.ScanCounts{
 		Verdict:   string(verdict),
@@ -238,5 +244,5 @@ func scanCounts(summary report.Summary) *client.ScanCounts {
 			counts.Fixable[finding.Severity.String()]++
 		}
 	}
-	return counts
+	return counts, nil
 }

@@ -122,7 +122,10 @@ func (rs Repositories) addScanResults(ctx context.Context, in client.TagsRequest
 		return
 	}
 
-	summary := report.Combine(rs.images.Reports.Summarize(ctx, oci.Repo(in.Repository), digest.Digest(tag.Digest)))
+	image := report.Selection{Repo: oci.Repo(in.Repository), Image: digest.Digest(tag.Digest)}
+	summary, done := rs.images.Reports.Summarize(ctx, image)
+	defer done()
+
 	if position >= 0 && summary.Failure == nil {
 		tag.Attached = slices.Delete(tag.Attached, position, position+1)
 	}

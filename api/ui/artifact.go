@@ -34,7 +34,9 @@ func (im imageViews) artifact(
 ) *html.Artifact {
 	view := &html.Artifact{Annotations: sortedFacts(manifest.Annotations)}
 
-	contents := im.reports.ReadArtifact(ctx, repo, info, manifest)
+	contents, done := im.reports.ReadArtifact(ctx, repo, info, manifest)
+	defer done()
+
 	for _, document := range contents.Documents {
 		view.Documents = append(view.Documents, *documentOf(repo, document, from, reportRows))
 	}
@@ -104,10 +106,10 @@ func isChartArchive(layer oci.Descriptor) bool { return layer.MediaType == repor
 // chartFileName names a chart's archive after its Chart.yaml. It returns "" if the archive can't be read in time, or
 // has no usable name.
 func (im imageViews) chartFileName(ctx context.Context, repo oci.Repo, layer oci.Descriptor) string {
-	ctx, cancel := context.WithTimeout(ctx, detailTimeout)
+	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), detailTimeout)
 	defer cancel()
 
-	document, err := im.reports.Read(ctx, repo, layer)
+	document, err := im.reports.Header(ctx, repo, layer)
 	if err != nil || document.Chart == nil {
 		return ""
 	}

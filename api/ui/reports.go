@@ -27,7 +27,10 @@ const (
 
 // listedScan returns the scan summary to show next to an image in a tag list. It uses only cached reports.
 func (im imageViews) listedScan(ctx context.Context, repo oci.Repo, d digest.Digest) *html.Reports {
-	return reportsOf(repo, report.Combine(im.reports.Cached(ctx, repo, d)))
+	summary, done := im.reports.Cached(ctx, report.Selection{Repo: repo, Image: d})
+	defer done()
+
+	return reportsOf(repo, summary)
 }
 
 // attachmentRows lists the attachments of an image, without those of other platforms than the selected one, if any.
@@ -51,7 +54,10 @@ func attachmentRows(inspection *inspect.Inspection, d, platform digest.Digest) (
 func (im imageViews) imageReports(
 	ctx context.Context, query url.Values, repo oci.Repo, d digest.Digest, platform inspect.PlatformImage,
 ) *html.Reports {
-	summary := report.ForPlatform(im.reports.Summarize(ctx, repo, d), platform.Digest)
+	summary, done := im.reports.Summarize(ctx,
+		report.Selection{Repo: repo, Image: d, Platform: platform.Digest, Packages: true})
+	defer done()
+
 	view := reportsOf(repo, summary)
 
 	from, limit := 0, imageFindings

@@ -18,6 +18,7 @@ import (
 	"pier/images"
 	"pier/images/overview"
 	"pier/images/propose"
+	"pier/images/report"
 	"pier/internal/limits"
 	"pier/internal/oci"
 )
@@ -233,7 +234,7 @@ func (p *UI) render(w http.ResponseWriter, r *http.Request, s *httpguard.Session
 		}
 	}
 
-	body, err := show(r, s)
+	body, err := show(r.WithContext(report.WithClient(r.Context(), s.Request.Source)), s)
 	if err != nil {
 		return html.Page{}, err
 	}

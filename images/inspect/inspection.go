@@ -117,6 +117,9 @@ func (b *budget) Err() error {
 	return b.check(b.manifestBytes, MaxManifestBytes, lateManifestBytes)
 }
 
+// Request returns the context of the request, without the deadlines that were set after WithBudget.
+func (b *budget) Request() context.Context { return b.request }
+
 // check compares the charged bytes with the limit that applies now.
 func (b *budget) check(charged, limit, lateLimit int64) error {
 	switch {

@@ -78,16 +78,25 @@ func (v *SecurityView) Aliases(ctx context.Context, id string) []string {
 
 	var aliases []string
 	for _, image := range sources.Slice(0, min(sources.Len(), maxAliasSources)) {
-		for _, result := range report.Combine(v.overview.reports.Summarize(ctx, image.Repo, image.Digest)).Named(id) {
-			if result.LinksIDs() {
-				aliases = append(aliases, result.Names()...)
-			}
+		aliases = v.addAliases(ctx, aliases, image.Reference, id)
+	}
+	return aliases
+}
+
+// addAliases adds the other IDs that one image's reports give to a vulnerability, and keeps the first maxAliases.
+func (v *SecurityView) addAliases(ctx context.Context, aliases []string, image images.Reference, id string) []string {
+	summary, done := v.overview.reports.Summarize(ctx, report.Selection{Repo: image.Repo, Image: image.Digest})
+	defer done()
+
+	for _, result := range summary.Named(id) {
+		if result.LinksIDs() {
+			aliases = append(aliases, result.Names()...)
 		}
 	}
 
 	slices.Sort(aliases)
 	aliases = slices.DeleteFunc(slices.Compact(aliases), func(alias string) bool { return strings.EqualFold(alias, id) })
-	return aliases[:min(len(aliases), maxAliases)]
+	return slices.Clone(aliases[:min(len(aliases), maxAliases)])
 }
 
 func hasKey(sorted []vulnerabilityKey, key vulnerabilityKey) bool {

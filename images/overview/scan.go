@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/oci"
 )
@@ -93,10 +94,12 @@ func (s *countedScan) within(limit int) *countedScan {
 
 // readScan reads the reports of an image. It returns nil if nobody has tried to scan the image.
 func (o *Overview) readScan(ctx context.Context, repo oci.Repo, d digest.Digest) *countedScan {
-	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), countTimeout)
 	defer cancel()
 
-	summary := report.Combine(o.reports.Summarize(ctx, repo, d))
+	summary, done := o.reports.Summarize(ctx, report.Selection{Repo: repo, Image: d})
+	defer done()
+
 	if !summary.MayHaveScan() {
 		return nil
 	}

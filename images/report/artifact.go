@@ -29,10 +29,11 @@ type Artifact struct {
 }
 
 // ReadArtifact reads up to four documents from the layers of a manifest. It starts with the last layer, because cosign
-// appends new attestations.
+// appends new attestations. Reader explains done.
 func (r *Reader) ReadArtifact(
 	ctx context.Context, repo oci.Repo, info fsm.ManifestInfo, manifest inspect.Manifest,
-) Artifact {
+) (_ Artifact, done func()) {
+	call := r.newReading(ctx, repo)
 	artifactType := cmp.Or(manifest.ArtifactType, manifest.Config.MediaType)
 	lastLayers := manifest.Layers[max(len(manifest.Layers)-maxArtifactLayers, 0):]
 
@@ -48,7 +49,7 @@ func (r *Reader) ReadArtifact(
 			continue
 		}
 
-		report, err := r.Read(ctx, repo, layer)
+		report, err := call.readHeader(layer)
 		switch {
 		case err == nil:
 			document := attachment{info: info, manifest: manifest}.document(report)
@@ -59,5 +60,17 @@ func (r *Reader) ReadArtifact(
 			artifact.Invalid = err
 		}
 	}
-	return artifact
+
+	loaded := call.load(artifact.Documents, true)
+	for _, err := range loaded.failed {
+		if errors.Is(err, errNoMemory) {
+			artifact.Invalid = err
+		} else {
+			artifact.Pending = true
+		}
+	}
+
+	hasFailed := func(document *Attached) bool { return loaded.failed[document] != nil }
+	artifact.Documents = slices.DeleteFunc(artifact.Documents, hasFailed)
+	return artifact, loaded.done
 }

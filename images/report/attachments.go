@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
@@ -16,14 +17,24 @@ import (
 // statements that are combined. A borrowed document is read once, but combined once for each platform.
 const maxImageEntries = 400_000
 
+// Selection says which documents of an image a summary covers.
+type Selection struct {
+	Repo  oci.Repo
+	Image digest.Digest
+	// Platform, unless it is empty, selects one platform by the digest of its manifest.
+	Platform digest.Digest
+	// Trust is set by a gate.
+	Trust *Trust
+	// Packages asks for the packages of the documents too.
+	Packages bool
+}
+
 // walk reads the documents of one image, and tracks how much more work it may do.
 type walk struct {
-	*Reader
-	inspection *inspect.Inspection
-	repo       oci.Repo
-	image      digest.Digest
-	trust      *Trust
-	rules      fsm.ScanRules
+	*reading
+	image digest.Digest
+	trust *Trust
+	rules fsm.ScanRules
 
 	// isSingle caches whether an index has exactly one platform.
 	isSingle map[digest.Digest]bool
@@ -31,56 +42,79 @@ type walk struct {
 	entriesLeft, resultsLeft, comparisonsLeft int
 }
 
-// Cached is like Summarize, but never waits for a document, which suits pages that list many images. Documents that
-// aren't cached are reported as pending, and queued for Run.
-func (r *Reader) Cached(ctx context.Context, repo oci.Repo, d digest.Digest) []Summary {
-	ended, cancel := context.WithCancel(inspect.WithBudget(ctx))
-	cancel()
-	return r.Summarize(ended, repo, d)
+// Summarize returns the result of Platforms, combined into one Summary.
+func (r *Reader) Summarize(ctx context.Context, selected Selection) (_ Summary, done func()) {
+	platforms, done := r.Platforms(ctx, selected)
+	return Combine(platforms), done
 }
 
-// Summarize returns a Summary for each platform of an index, or else a single one. Each includes the documents
-// that the platform borrows. Pass the result to Combine or ForPlatform. After the deadline of ctx, Summarize uses only
-// cached documents. The summaries are incomplete if ctx is canceled, or if the image exceeds its inspection's budget.
-func (r *Reader) Summarize(ctx context.Context, repo oci.Repo, d digest.Digest) []Summary {
-	return r.SummarizeFor(ctx, repo, d, nil)
+// Cached is like Summarize, but never waits for a blob, which suits pages that list many images. Documents that aren't
+// cached are reported as pending, and queued for Run. A large image is pending too, unless it gets its turn before ctx
+// ends.
+func (r *Reader) Cached(ctx context.Context, selected Selection) (_ Summary, done func()) {
+	w := r.newWalk(ctx, selected)
+	w.patience = 0
+	w.largeWait = ctx
+
+	platforms, done := w.summarizeAll(selected)
+	return Combine(platforms), done
 }
 
-// SummarizeFor is like Summarize, but for a gate.
-func (r *Reader) SummarizeFor(ctx context.Context, repo oci.Repo, d digest.Digest, trust *Trust) []Summary {
-	ctx = inspect.WithBudget(ctx)
-	return r.newWalk(ctx, repo, d, trust).summarizeAll(ctx)
+// Platforms returns a Summary for each selected platform of an index, or else a single one. Each includes the documents
+// that the platform borrows.
+//
+// The deadline of ctx limits the wait for blobs, but not the wait for a turn. A call that begins after the deadline is
+// like Cached. The summaries are incomplete if ctx is canceled, or if the image exceeds its inspection's budget.
+func (r *Reader) Platforms(ctx context.Context, selected Selection) (_ []Summary, done func()) {
+	return r.newWalk(ctx, selected).summarizeAll(selected)
 }
 
-func (r *Reader) newWalk(ctx context.Context, repo oci.Repo, d digest.Digest, trust *Trust) *walk {
-	name := repo
-	if trust != nil {
-		name = cmp.Or(trust.RulesOf, repo)
+func (r *Reader) newWalk(ctx context.Context, selected Selection) *walk {
+	name := selected.Repo
+	if selected.Trust != nil {
+		name = cmp.Or(selected.Trust.RulesOf, name)
 	}
 	rules, _ := r.state.ScanRules(name) // Without rules, no scan is recent, and no finding is on an allowlist.
 
 	return &walk{
-		trust:           trust,
+		reading:         r.newReading(ctx, selected.Repo),
+		image:           selected.Image,
+		trust:           selected.Trust,
 		rules:           rules,
 		isSingle:        make(map[digest.Digest]bool),
-		Reader:          r,
-		repo:            repo,
-		image:           d,
-		inspection:      r.inspector.Inspect(ctx, repo),
 		entriesLeft:     maxImageEntries,
 		resultsLeft:     maxImageEntries,
 		comparisonsLeft: maxComparisons,
 	}
 }
 
-func (w *walk) summarizeAll(ctx context.Context) []Summary {
+func (w *walk) summarizeAll(selected Selection) (_ []Summary, done func()) {
+	summaries := w.outline()
+	if selected.Platform != "" {
+		summaries = []Summary{forPlatform(summaries, selected.Platform)}
+	}
+
+	var documents []*Attached
+	for _, summary := range summaries {
+		documents = append(documents, summary.Documents...)
+	}
+
+	loaded := w.load(documents, selected.Packages)
+	for i := range summaries {
+		summaries[i].dropFailed(loaded)
+		w.evaluate(&summaries[i])
+	}
+	return summaries, loaded.done
+}
+
+// outline returns a Summary for each platform that has only the headers of its documents, and no findings.
+func (w *walk) outline() []Summary {
 	members, membersErr := w.inspection.Members(w.image)
 	attachments, listErr := w.inspection.Attachments(w.image)
 	subjects, groupErr := w.groupBySubject(attachments)
-	truncated := listErr != nil || groupErr != nil
 
 	for _, s := range subjects {
-		s.read(ctx)
+		s.read()
 
 		// Nobody could find and delete an attachment whose digest is withheld.
 		if s.attachments[0].Withheld {
@@ -95,7 +129,9 @@ func (w *walk) summarizeAll(ctx context.Context) []Summary {
 
 	var summaries []Summary
 	for _, member := range members {
-		summaries = append(summaries, w.summarize(member, subjects, truncated))
+		summary := w.outlinePlatform(member, subjects)
+		summary.Truncated = listErr != nil || groupErr != nil || w.inspection.Err() != nil
+		summaries = append(summaries, summary)
 	}
 
 	if membersErr != nil {
@@ -105,8 +141,8 @@ func (w *walk) summarizeAll(ctx context.Context) []Summary {
 	return summaries
 }
 
-// summarize combines the documents that apply to one platform.
-func (w *walk) summarize(member inspect.Entry, subjects []*subject, truncated bool) Summary {
+// outlinePlatform selects the documents that apply to one platform.
+func (w *walk) outlinePlatform(member inspect.Entry, subjects []*subject) Summary {
 	summary := Summary{Platform: member.PlatformName(), Digest: member.Digest}
 	for _, s := range subjects {
 		if s.attachments[0].AppliesTo(member.Digest) {
@@ -117,7 +153,6 @@ func (w *walk) summarize(member inspect.Entry, subjects []*subject, truncated bo
 	candidates := summary.Documents
 	summary.Documents = nil
 
-	var lists [][]Result
 	for _, document := range candidates {
 		// A platform's own document replaces a borrowed one, but not the reverse: a scanner that is given an index looks
 		// at only one of its platforms.
@@ -126,7 +161,7 @@ func (w *walk) summarize(member inspect.Entry, subjects []*subject, truncated bo
 			continue
 		}
 
-		cost := len(document.Findings) + len(document.Statements)
+		cost := document.contents.findings + document.contents.statements
 		if cost > w.resultsLeft {
 			summary.Omitted = union(summary.Omitted, []digest.Digest{document.Manifest})
 			continue
@@ -134,18 +169,36 @@ func (w *walk) summarize(member inspect.Entry, subjects []*subject, truncated bo
 		w.resultsLeft -= cost
 
 		summary.Documents = append(summary.Documents, document)
-		if document.Kind == KindScan {
-			lists = append(lists, document.results())
+	}
+	return summary
+}
+
+// dropFailed lists the documents that have got no entries as omitted or pending.
+func (s *Summary) dropFailed(loaded *loading) {
+	var kept []*Attached
+	for _, document := range s.Documents {
+		switch err := loaded.failed[document]; {
+		case err == nil:
+			kept = append(kept, document)
+		case errors.Is(err, errNoMemory):
+			s.Omitted = union(s.Omitted, []digest.Digest{document.Manifest})
+		default:
+			s.Pending = union(s.Pending, []digest.Digest{document.Manifest})
 		}
 	}
+	s.Documents = kept
+}
+
+// evaluate completes the outline of one platform, once its documents have their entries.
+func (w *walk) evaluate(summary *Summary) {
+	lists := resultsOf(summary.OfKind(KindScan))
 
 	// Merging would let a stranger's report give a finding an alias that is on an allowlist.
-	if w.trust != nil {
+	if w.trust != nil && len(lists) > 1 {
 		lists = [][]Result{slices.Concat(lists...)}
 	}
 
-	w.weighScans(&summary)
-	summary.Truncated = truncated || w.inspection.Err() != nil
-	summary.setResults(w.applyStatements(&summary, mergeResults(lists)))
-	return summary
+	w.weighScans(summary)
+	summary.Truncated = summary.Truncated || w.inspection.Err() != nil
+	summary.setResults(w.applyStatements(summary, mergeResults(lists)))
 }

@@ -18,7 +18,7 @@ import (
 func (r *Reader) ReportingBuilds(
 	ctx context.Context, repo oci.Repo, platform digest.Digest,
 ) (builds []digest.Digest, unreadable []inspect.UnreadableBuild, _ error) {
-	w := r.newWalk(ctx, repo, platform, nil)
+	w := r.newWalk(ctx, Selection{Repo: repo, Image: platform})
 
 	attachments, listErr := w.inspection.Attachments(platform)
 	attachments = slices.DeleteFunc(attachments, func(a inspect.Attachment) bool { return !a.Borrowed })
@@ -27,7 +27,7 @@ func (r *Reader) ReportingBuilds(
 	affectsVerdict := func(document *Attached) bool { return document.Kind == KindScan || document.Kind == KindVEX }
 
 	for _, s := range subjects {
-		s.read(ctx)
+		s.read()
 
 		build := s.attachments[0].Subject
 		unread := slices.Concat(s.found.Pending, s.found.Unreadable, s.found.Omitted)

@@ -1,9 +1,19 @@
 package report
 
-import "github.com/opencontainers/go-digest"
+import (
+	"github.com/opencontainers/go-digest"
 
-// cacheSize is how many bytes the cached reports may take.
-const cacheSize = 64 << 20
+	"pier/internal/cache"
+	"pier/internal/limits"
+)
+
+const (
+	// cacheSize is how many bytes the cached reports may take, and headerCacheSize is the same for the headers.
+	cacheSize       = 64 << 20
+	headerCacheSize = 16 << 20
+	// headerSize is the size in bytes of a cached header without its texts.
+	headerSize = 512
+)
 
 // cacheKey identifies a blob and the parser that was used for it. If the key were only the digest, pushing the same
 // blob with a wrong media type to one repository could hide its report in another.
@@ -12,72 +22,56 @@ type cacheKey struct {
 	chart  bool
 }
 
-// parsed is the result of Parse or ParseChart.
+// parsed is the result of Parse or ParseChart, after pack.
 type parsed struct {
-	report *Report
-	err    error
+	header  *Report
+	entries []byte
+	err     error
 }
 
 // size estimates how much memory a cached result uses, in bytes.
 func (p parsed) size() int {
-	const (
-		perResult  = 1024
-		perPackage = 64
-	)
-
-	if p.report == nil {
-		return perResult
+	if p.header == nil {
+		return headerSize
 	}
 
-	size := perResult
-	for _, pkg := range p.report.Packages {
-		size += perPackage + len(pkg.Name) + len(pkg.Version) + len(pkg.License)
+	size := headerSize + len(p.entries) + len(p.header.Tool) + len(p.header.ToolName) + len(p.header.Name)
+	if built := p.header.Provenance; built != nil {
+		size += len(built.Builder) + len(built.Source) + len(built.Commit)
 	}
-	for _, f := range p.report.Findings {
-		size += f.size()
-	}
-	for _, s := range p.report.Statements {
-		size += s.size()
-	}
-	if chart := p.report.Chart; chart != nil {
-		size += textSize(chart.Name, chart.Version, chart.Readme, chart.Values)
+	if chart := p.header.Chart; chart != nil {
+		size += len(chart.Name) + len(chart.Version) + len(chart.Description) + len(chart.AppVersion)
 	}
 	return size
 }
 
-// size estimates how much memory the finding uses, in bytes.
-func (f Finding) size() int {
-	const otherFields = 72
-
-	size := otherFields + textSize(f.Aliases...) + textSize(f.CVEs...)
-	size += textSize(f.ID, f.Package, f.Version, f.Fixed, f.Title, f.URL, f.PURL, f.Location, f.Program)
-	if f.Dismissal != nil {
-		size += otherFields + textSize(f.Dismissal.Author, f.Dismissal.Reason)
-	}
-	return size
+// reportCache holds the results of parsing. It is safe for concurrent use.
+type reportCache struct {
+	whole cache.Sized[cacheKey, parsed]
+	// headers outlasts whole. A header is enough to tell that a report has been replaced, so that the entries of
+	// replaced reports needn't stay in the cache.
+	headers cache.Sized[cacheKey, parsed]
 }
 
-// size estimates how much memory the statement uses, in bytes.
-func (s Statement) size() int {
-	const otherFields = 96
-
-	size := otherFields + textSize(s.ID, s.Author, s.Reason) + textSize(s.Aliases...)
-	for _, product := range s.Products {
-		size += otherFields + textSize(product.ID, product.Name, product.Version)
-		for _, part := range product.Subcomponents {
-			size += textSize(part.ID, part.Name, part.Version)
-		}
+func newReportCache() reportCache {
+	return reportCache{
+		whole:   cache.NewSized[cacheKey, parsed](limits.CacheSize(cacheSize)),
+		headers: cache.NewSized[cacheKey, parsed](limits.CacheSize(headerCacheSize)),
 	}
-	return size
 }
 
-// textSize returns the size of strings in bytes, including their headers.
-func textSize(texts ...string) int {
-	const header = 16
+func (c reportCache) add(key cacheKey, result parsed) {
+	header := parsed{header: result.header, err: result.err}
+	c.headers.Add(key, header, header.size())
 
-	size := 0
-	for _, text := range texts {
-		size += header + len(text)
+	// A report that is larger than the cache must still be kept, or a caller that doesn't wait would never get it.
+	c.whole.Add(key, result, min(result.size(), limits.CacheSize(cacheSize)))
+}
+
+// header returns a result that may lack its entries.
+func (c reportCache) header(key cacheKey) (parsed, bool) {
+	if result, ok := c.headers.Get(key); ok {
+		return result, true
 	}
-	return size
+	return c.whole.Get(key)
 }

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -42,15 +43,15 @@ func (a Arrival) MayHoldScan() bool {
 
 // Change is a finding that is new, or that has become more severe.
 type Change struct {
-	Finding
+	*Finding
 	// WasKnown reports that an earlier scan had the finding, with the lower severity Previous.
 	WasKnown bool
 	Previous Severity
 }
 
 // Comparison holds what the scans in an Arrival add to the earlier scans of its subject. Several images can contain
-// that subject, and each can dismiss other findings. Call Affects for each of them, and then Open and Changes. A
-// Comparison is not safe for concurrent use.
+// that subject, and each can dismiss other findings. Call Affects for each of them, and then Results. Each of those
+// calls takes a turn of its own, and a Comparison holds no findings in between. It is not safe for concurrent use.
 type Comparison struct {
 	// Tool is the name of the scanner, if it is known.
 	Tool string
@@ -61,9 +62,15 @@ type Comparison struct {
 	repo    oci.Repo
 	subject digest.Digest
 
-	results []Result
-	changes map[int]Change // by the index in results
-	isOpen  []bool         // whether any of the affected images leaves the result with that index open
+	scans []*Attached // the headers of the arriving scans
+	notes []note      // one for each of their merged findings, which are in the same order in each turn
+}
+
+// note is what a Comparison has found out about one finding.
+type note struct {
+	isChange, wasKnown bool
+	previous           uint8 // the Severity that the finding had
+	isOpen             bool  // whether any of the affected images leaves the finding open
 }
 
 // Compare compares the scans in an arriving manifest with those that its subject has. It returns nil if they add
@@ -73,50 +80,52 @@ func (r *Reader) Compare(ctx context.Context, repo oci.Repo, arrival Arrival) (*
 	if err != nil || len(scans) == 0 {
 		return nil, err
 	}
+	c := &Comparison{Tool: scans[0].ToolName, reader: r, repo: repo, subject: arrival.Subject}
 
 	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), compareTimeout)
 	defer cancel()
 
-	before := combineDocuments(r.Summarize(ctx, repo, arrival.Subject))
+	w := r.newWalk(ctx, Selection{Repo: repo, Image: arrival.Subject})
+	before := combineDocuments(w.outline())
 	earlier := before.OfKind(KindScan)
-
-	var lists [][]Result
-	for _, scan := range scans {
-		isOutdated := slices.ContainsFunc(earlier, func(other *Attached) bool { return other.replaces(scan) })
-		if !isOutdated {
-			lists = append(lists, scan.results())
-		}
-	}
 
 	wasScanned := slices.ContainsFunc(earlier, func(scan *Attached) bool { return scan.Scanned })
 	mayHaveBeenScanned := wasScanned || before.IsPending() || before.OmittedCount() > 0
+	c.IsFirst = !mayHaveBeenScanned
 
-	c := &Comparison{Tool: scans[0].ToolName, IsFirst: !mayHaveBeenScanned, reader: r, repo: repo}
-	c.subject = arrival.Subject
-	c.results = mergeResults(lists)
-	c.changes = changesIn(c.results, knownSeverities(earlier, c.Tool))
-	c.isOpen = make([]bool, len(c.results))
+	scans = slices.DeleteFunc(scans, func(scan *Attached) bool {
+		return slices.ContainsFunc(earlier, func(other *Attached) bool { return other.replaces(scan) })
+	})
 
-	if len(c.changes) == 0 {
+	loaded := w.load(slices.Concat(scans, earlier), false)
+	defer loaded.done()
+
+	// Scans that don't fit into one turn are left out after the push too, so repeating it wouldn't help.
+	c.scans = slices.DeleteFunc(scans, func(scan *Attached) bool { return errors.Is(loaded.failed[scan], errNoMemory) })
+	if err := loaded.firstFailure(c.scans); err != nil {
+		return nil, err
+	}
+
+	c.notes = compareWith(earlier, mergeResults(resultsOf(c.scans)), c.Tool)
+	if !slices.ContainsFunc(c.notes, func(n note) bool { return n.isChange }) {
 		return nil, nil
 	}
 	return c, nil
 }
 
-// readArrival returns the scans with findings that will count once the manifest is stored.
+// readArrival returns the headers of the scans with findings that will count once the manifest is stored.
 func (r *Reader) readArrival(ctx context.Context, repo oci.Repo, arrival Arrival) ([]*Attached, error) {
-	ctx = inspect.WithBudget(ctx)
-	s := &subject{walk: r.newWalk(ctx, repo, arrival.Subject, nil)}
+	s := &subject{walk: r.newWalk(ctx, Selection{Repo: repo, Image: arrival.Subject})}
 
-	s.addCandidates(ctx, arrival.scanLayers())
-	s.readCurrent(ctx, s.candidates)
+	s.addCandidates(arrival.scanLayers())
+	s.readCurrent(s.candidates)
 
 	// Documents beyond the budget stay unread after the push too, so repeating it wouldn't help.
 	if s.found.IsPending() && !s.inspection.IsExceeded() {
 		return nil, ErrPending
 	}
 
-	isClean := func(scan *Attached) bool { return len(scan.Findings) == 0 }
+	isClean := func(scan *Attached) bool { return scan.contents.findings == 0 }
 	return slices.DeleteFunc(s.found.OfKind(KindScan), isClean), nil
 }
 
@@ -125,21 +134,22 @@ func (r *Reader) readArrival(ctx context.Context, repo oci.Repo, arrival Arrival
 // Nobody has been told of the findings in a copy, such as an imported or a mirrored report. Copies therefore count only
 // until the tool has a report of its own to compare with. Ignoring them from the start would make the first scan after
 // a restore repeat everything.
-func knownSeverities(earlier []*Attached, tool string) map[findingKey]Severity {
+func knownSeverities(earlier []*Attached, tool string, hasher *keyHasher) map[keyHash]Severity {
 	isOwn := func(scan *Attached) bool { return scan.ToolName == tool && !fsm.IsCopy(scan.By) }
 	hasOwn := slices.ContainsFunc(earlier, isOwn)
 
-	known := make(map[findingKey]Severity)
+	known := make(map[keyHash]Severity)
 	for _, scan := range earlier {
 		if hasOwn && fsm.IsCopy(scan.By) {
 			continue
 		}
 
-		for _, finding := range scan.Findings {
+		for i := range scan.Findings {
+			finding := &scan.Findings[i]
 			if finding.Dismissal != nil {
 				continue
 			}
-			for _, key := range (Result{Finding: finding}).keys() {
+			for _, key := range hasher.keysOf(finding) {
 				known[key] = max(known[key], finding.Severity)
 			}
 		}
@@ -147,73 +157,80 @@ func knownSeverities(earlier []*Attached, tool string) map[findingKey]Severity {
 	return known
 }
 
-// changesIn returns the results that are unknown, or worse than known, by their indexes.
-func changesIn(results []Result, known map[findingKey]Severity) map[int]Change {
-	changes := make(map[int]Change)
+// compareWith notes which of the results the earlier scans lack, or rate lower.
+func compareWith(earlier []*Attached, results []Result, tool string) []note {
+	hasher := newKeyHasher()
+	known := knownSeverities(earlier, tool, hasher)
+	notes := make([]note, len(results))
 
 	for i, result := range results {
-		change := Change{Finding: result.Finding}
-		for _, key := range result.keys() {
+		n := &notes[i]
+		for _, key := range hasher.keysOf(result.Finding) {
 			if severity, isKnown := known[key]; isKnown {
-				change.WasKnown = true
-				change.Previous = max(change.Previous, severity)
+				n.wasKnown = true
+				n.previous = max(n.previous, uint8(severity))
 			}
 		}
 
-		isWorse := !change.WasKnown || result.Severity > change.Previous
-		if isWorse && result.Dismissal == nil {
-			changes[i] = change
-		}
+		isWorse := !n.wasKnown || result.Severity > Severity(n.previous)
+		n.isChange = isWorse && result.Dismissal == nil
 	}
-	return changes
+	return notes
 }
 
 // Affects reports whether an image leaves any of the changes open, given its VEX statements and the allowlist. The
-// image is the subject itself, or an index that contains it.
-func (c *Comparison) Affects(ctx context.Context, image digest.Digest) bool {
+// image is the subject itself, or an index that contains it. Affects returns ErrPending if the arriving scans can't be
+// read now.
+func (c *Comparison) Affects(ctx context.Context, image digest.Digest) (bool, error) {
 	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), compareTimeout)
 	defer cancel()
 
-	platforms := c.reader.Summarize(ctx, c.repo, image)
-	summary := ForPlatform(platforms, c.subject)
+	w := c.reader.newWalk(ctx, Selection{Repo: c.repo, Image: image})
+	platforms := w.outline()
+	summary := forPlatform(platforms, c.subject)
 	if summary.Digest != c.subject {
 		summary = combineDocuments(platforms) // The subject is an index itself.
 	}
 
-	w := c.reader.newWalk(ctx, c.repo, image, nil)
-	decided := w.applyStatements(&summary, slices.Clone(c.results))
+	loaded := w.load(slices.Concat(c.scans, summary.OfKind(KindVEX)), false)
+	defer loaded.done()
+
+	if err := loaded.firstFailure(c.scans); err != nil {
+		return false, err
+	}
+	summary.dropFailed(loaded)
+	decided := w.applyStatements(&summary, mergeResults(resultsOf(c.scans)))
 
 	isAffected := false
-	for i := range c.changes {
-		isAffected = isAffected || decided[i].Dismissal == nil
+	for i, n := range c.notes {
+		isAffected = isAffected || (n.isChange && decided[i].Dismissal == nil)
 	}
 
-	for i := range c.isOpen {
+	for i := range c.notes {
 		if isAffected && decided[i].Dismissal == nil {
-			c.isOpen[i] = true
+			c.notes[i].isOpen = true
 		}
 	}
-	return isAffected
+	return isAffected, nil
 }
 
-// Open returns the findings of the arriving scans that count for any of the affected images.
-func (c *Comparison) Open() []Finding {
-	var open []Finding
-	for i, result := range c.results {
-		if c.isOpen[i] {
+// Results returns the findings of the arriving scans that count for any of the affected images, and those among them
+// that are new or more severe. The most severe changes come first, and among equals those with a fix. Results returns
+// ErrPending if the scans can't be read now, and done is nil then.
+func (c *Comparison) Results(ctx context.Context) (open []*Finding, changes []Change, done func(), _ error) {
+	loaded := c.reader.newReading(ctx, c.repo).load(c.scans, false)
+	if err := loaded.firstFailure(c.scans); err != nil {
+		loaded.done()
+		return nil, nil, nil, err
+	}
+
+	for i, result := range mergeResults(resultsOf(c.scans)) {
+		n := c.notes[i]
+		if n.isOpen {
 			open = append(open, result.Finding)
 		}
-	}
-	return open
-}
-
-// Changes returns the part of Open that is new or more severe, the most severe first. Among equals, those with a fix
-// come first.
-func (c *Comparison) Changes() []Change {
-	var changes []Change
-	for i := range c.results {
-		if change, isChanged := c.changes[i]; isChanged && c.isOpen[i] {
-			changes = append(changes, change)
+		if n.isOpen && n.isChange {
+			changes = append(changes, Change{Finding: result.Finding, WasKnown: n.wasKnown, Previous: Severity(n.previous)})
 		}
 	}
 
@@ -221,5 +238,5 @@ func (c *Comparison) Changes() []Change {
 	slices.SortStableFunc(changes, func(a, b Change) int {
 		return cmp.Or(cmp.Compare(b.Severity, a.Severity), cmp.Compare(hasFix(b), hasFix(a)))
 	})
-	return changes
+	return open, changes, loaded.done, nil
 }

@@ -23,18 +23,21 @@ type Scan struct {
 	Attachment digest.Digest
 }
 
-// SummarizeScan is like SummarizeFor, but leaves out all of a platform's scans but one. It returns ErrNoScan, or
-// ErrPending if a document that could change the result can't be read yet.
-func (r *Reader) SummarizeScan(ctx context.Context, s Scan, trust *Trust) (Summary, error) {
+// SummarizeScan is like Summarize, but leaves out all of a platform's scans but one. It returns ErrNoScan, or
+// ErrPending if a document that could change the result can't be read yet. After an error, done is nil.
+func (r *Reader) SummarizeScan(ctx context.Context, s Scan, trust *Trust) (_ Summary, done func(), _ error) {
 	ctx = inspect.WithBudget(ctx)
-	all := ForPlatform(r.SummarizeFor(ctx, s.Repo, s.Image, trust), s.Platform)
+	w := r.newWalk(ctx, Selection{Repo: s.Repo, Image: s.Image, Trust: trust})
+
+	all := forPlatform(w.outline(), s.Platform)
 	if all.Digest != s.Platform {
 		// The index has too many platforms, so it is unknown which of its statements apply.
-		all = ForPlatform(r.SummarizeFor(ctx, s.Repo, s.Platform, trust), s.Platform)
+		alone := r.newWalk(ctx, Selection{Repo: s.Repo, Image: s.Platform, Trust: trust})
+		all = forPlatform(alone.outline(), s.Platform)
 		all.Truncated = true
 	}
 	if all.IsPending() {
-		return Summary{}, ErrPending
+		return Summary{}, nil, ErrPending
 	}
 
 	one := Summary{Digest: s.Platform, Unreadable: all.Unreadable, Omitted: all.Omitted, Truncated: all.Truncated}
@@ -44,11 +47,17 @@ func (r *Reader) SummarizeScan(ctx context.Context, s Scan, trust *Trust) (Summa
 
 	scan := one.Newest(KindScan)
 	if scan == nil || !scan.Scanned {
-		return Summary{}, ErrNoScan
+		return Summary{}, nil, ErrNoScan
 	}
 
-	w := r.newWalk(ctx, s.Repo, s.Image, trust)
+	loaded := w.load(slices.Concat([]*Attached{scan}, one.OfKind(KindVEX)), false)
+	one.dropFailed(loaded)
+	if one.IsPending() {
+		loaded.done()
+		return Summary{}, nil, ErrPending
+	}
+
 	w.weighScans(&one)
 	one.setResults(w.applyStatements(&one, scan.results()))
-	return one, nil
+	return one, loaded.done, nil
 }

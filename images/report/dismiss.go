@@ -20,6 +20,17 @@ type attachedStatement struct {
 // date returns when the statement was made. A date in the future is ignored, because no statement could override it.
 func (s attachedStatement) date() time.Time { return Earliest(s.Time, s.document.attached) }
 
+// ids returns the ID of the vulnerability, followed by its aliases.
+func (s attachedStatement) ids() []string { return append([]string{s.ID}, s.Aliases...) }
+
+// dismissal returns what the findings that the statement dismisses have in common, or nil if it keeps them open.
+func (s attachedStatement) dismissal() *Dismissal {
+	if !s.Status.Dismisses() {
+		return nil
+	}
+	return &Dismissal{Status: s.Status, Author: s.Author, Reason: s.Reason, Time: s.date()}
+}
+
 // cost returns how many comparisons it can take to check the statement against one finding.
 func (s attachedStatement) cost() int {
 	cost := 1
@@ -55,7 +66,8 @@ type ruling struct {
 }
 
 // decide applies a statement that names the finding by the given ID, unless later statements have decided already.
-func (r *ruling) decide(statement attachedStatement, id string) {
+// dismissal is the result of statement.dismissal.
+func (r *ruling) decide(statement attachedStatement, dismissal *Dismissal, id string) {
 	before := len(r.undecided)
 
 	// A statement about one CVE may list the whole advisory as an alias.
@@ -64,35 +76,49 @@ func (r *ruling) decide(statement attachedStatement, id string) {
 
 	switch {
 	case len(r.undecided) == before:
-	case !statement.Status.Dismisses():
+	case dismissal == nil:
 		r.undecided = nil
 	case len(r.undecided) == 0:
 		r.DismissedIn = statement.document
-		r.Dismissal = &Dismissal{
-			Status: statement.Status,
-			Author: statement.Author,
-			Reason: statement.Reason,
-			Time:   statement.date(),
-		}
+		r.Dismissal = dismissal
 	}
 }
 
-// rulingsOf indexes the findings by their names in upper case.
-func rulingsOf(results []Result) map[string][]*ruling {
-	byID := make(map[string][]*ruling)
-
-	for i, result := range results {
-		r := &ruling{Result: &results[i], undecided: slices.Clone(result.CVEs)}
-		if len(result.CVEs) == 0 {
-			r.undecided = []string{result.ID}
+// rulingsOf indexes the findings by those of their names, in upper case, that a statement or an allowlist mentions.
+func (w *walk) rulingsOf(results []Result, statements []attachedStatement) map[string][]*ruling {
+	isMentioned := make(map[string]bool)
+	for _, entry := range w.rules.Allowlist {
+		isMentioned[strings.ToUpper(entry.ID)] = true
+	}
+	for _, statement := range statements {
+		for _, id := range statement.ids() {
+			isMentioned[strings.ToUpper(id)] = true
 		}
+	}
 
-		for _, id := range result.Names() {
+	byID := make(map[string][]*ruling)
+	for i := range results {
+		var r *ruling
+		for _, id := range results[i].Names() {
 			id = strings.ToUpper(id)
+			if !isMentioned[id] {
+				continue
+			}
+
+			if r == nil {
+				r = newRuling(&results[i])
+			}
 			byID[id] = append(byID[id], r)
 		}
 	}
 	return byID
+}
+
+func newRuling(result *Result) *ruling {
+	if len(result.CVEs) == 0 {
+		return &ruling{Result: result, undecided: []string{result.ID}}
+	}
+	return &ruling{Result: result, undecided: slices.Clone(result.CVEs)}
 }
 
 // applyStatements dismisses the findings that are on an allowlist, or whose latest VEX statement says that they are
@@ -103,8 +129,8 @@ func (w *walk) applyStatements(summary *Summary, results []Result) []Result {
 		return results
 	}
 
-	results = append(results, w.admittedFindings(summary, statements, rulingsOf(results))...)
-	byID := rulingsOf(results)
+	results = append(results, w.admittedFindings(summary, statements, w.rulingsOf(results, statements))...)
+	byID := w.rulingsOf(results, statements)
 	w.applyAllowlist(summary, byID)
 
 	// Start with the latest statement, so that reaching the limit can't leave a withdrawn dismissal in effect.
@@ -127,21 +153,32 @@ func (w *walk) applyAllowlist(summary *Summary, byID map[string][]*ruling) {
 			continue
 		}
 
-		for _, r := range byID[strings.ToUpper(entry.ID)] {
-			reason := entry.Reason + "; until " + entry.Expires.UTC().Format(time.DateOnly)
-			statement := &Statement{ID: entry.ID, Status: StatusAllowlisted, Reason: reason}
-			r.decide(attachedStatement{statement, &Attached{By: entry.By}}, entry.ID)
-			summary.Expires = Earliest(summary.Expires, entry.Expires)
+		rulings := byID[strings.ToUpper(entry.ID)]
+		if len(rulings) == 0 {
+			continue
 		}
+
+		reason := entry.Reason + "; until " + entry.Expires.UTC().Format(time.DateOnly)
+		statement := attachedStatement{
+			Statement: &Statement{ID: entry.ID, Status: StatusAllowlisted, Reason: reason},
+			document:  &Attached{By: entry.By},
+		}
+		dismissal := statement.dismissal()
+
+		for _, r := range rulings {
+			r.decide(statement, dismissal, entry.ID)
+		}
+		summary.Expires = Earliest(summary.Expires, entry.Expires)
 	}
 }
 
 func (w *walk) applyStatement(summary *Summary, statement attachedStatement, byID map[string][]*ruling) {
-	dismisses := statement.Status.Dismisses()
+	dismissal := statement.dismissal()
+	dismisses := dismissal != nil
 	images := []digest.Digest{w.image, summary.Digest, statement.document.Subject}
 	var isRelevant, isApplied bool
 
-	for _, id := range append([]string{statement.ID}, statement.Aliases...) {
+	for _, id := range statement.ids() {
 		for _, r := range byID[strings.ToUpper(id)] {
 			w.comparisonsLeft -= statement.cost() + len(r.undecided)/10
 			if w.comparisonsLeft < 0 {
@@ -152,9 +189,9 @@ func (w *walk) applyStatement(summary *Summary, statement attachedStatement, byI
 			counts := !dismisses || (summary.IsComplete() && w.trust.countsStatements(statement.document))
 			isRelevant = true
 
-			if counts && w.covers(statement.Statement, images, r.Finding) {
+			if counts && w.covers(statement.Statement, images, *r.Finding) {
 				isApplied = true
-				r.decide(statement, id)
+				r.decide(statement, dismissal, id)
 			}
 		}
 	}
@@ -181,7 +218,7 @@ func (w *walk) admittedFindings(summary *Summary, statements []attachedStatement
 		images := []digest.Digest{w.image, summary.Digest, statement.document.Subject}
 		if finding, ok := w.affectedPart(statement.Statement, images); ok {
 			known[strings.ToUpper(statement.ID)] = nil
-			admitted = append(admitted, Result{Finding: finding, Source: statement.document})
+			admitted = append(admitted, Result{Finding: &finding, Source: statement.document})
 		}
 	}
 	return admitted

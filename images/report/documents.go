@@ -2,7 +2,6 @@ package report
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -76,7 +75,7 @@ type subject struct {
 	candidates []candidate
 	// failures holds all failed scans, including those that no longer count.
 	failures []*Failure
-	// found holds the documents, and lists those that are missing. It has no findings.
+	// found holds the headers of the documents, and lists those that are missing.
 	found Summary
 }
 
@@ -122,8 +121,8 @@ func mayHoldDocuments(a inspect.Attachment) bool {
 }
 
 // read fills s.found.
-func (s *subject) read(ctx context.Context) {
-	s.readCurrent(ctx, s.selectCandidates(ctx))
+func (s *subject) read() {
+	s.readCurrent(s.selectCandidates())
 
 	for _, failure := range s.failures {
 		if !s.isSuperseded(failure) {
@@ -133,17 +132,17 @@ func (s *subject) read(ctx context.Context) {
 }
 
 // readCurrent adds the documents of the candidates that no other candidate replaces.
-func (s *subject) readCurrent(ctx context.Context, candidates []candidate) {
+func (s *subject) readCurrent(candidates []candidate) {
 	for _, c := range candidates {
 		if !slices.ContainsFunc(candidates, c.isReplacedBy) {
-			s.readLayer(ctx, c.attachment, c.layer)
+			s.addDocument(c.Attached)
 		}
 	}
 }
 
 // selectCandidates reads the headers of as many documents as the limits allow, and returns each author's newest first.
 // Authors and types take turns, so that one scanner's reports can't crowd out an older SBOM or another's report.
-func (s *subject) selectCandidates(ctx context.Context) []candidate {
+func (s *subject) selectCandidates() []candidate {
 	takeTurns(s.attachments, func(a attachment) [3]string { return [3]string{a.info.By, a.Kind, a.Declared} })
 
 	var selected []attachment
@@ -163,7 +162,7 @@ func (s *subject) selectCandidates(ctx context.Context) []candidate {
 			continue
 		}
 
-		s.addCandidates(ctx, a)
+		s.addCandidates(a)
 		selected = append(selected, a)
 	}
 
@@ -187,7 +186,7 @@ func (s *subject) counted() int {
 }
 
 // addCandidates adds those documents of an attachment that no earlier candidate replaces.
-func (s *subject) addCandidates(ctx context.Context, a attachment) {
+func (s *subject) addCandidates(a attachment) {
 	// A tag or an index can present any manifest as an attachment, even the clean report of another image.
 	if named := a.manifest.Subject.Digest; named != "" && named != a.Subject {
 		return
@@ -217,12 +216,13 @@ func (s *subject) addCandidates(ctx context.Context, a attachment) {
 			return
 		}
 
-		header := s.readHeader(ctx, a, layer)
-		if header == nil {
+		header, err := s.readHeader(layer)
+		if err != nil {
+			s.addError(a, layer, err)
 			continue
 		}
 
-		c := candidate{Attached: a.document(header), attachment: a, layer: layer, position: position}
+		c := candidate{Attached: a.document(header), attachment: a, position: position}
 		if !slices.ContainsFunc(s.candidates, c.isReplacedBy) {
 			s.candidates = append(s.candidates, c)
 		}
@@ -243,33 +243,11 @@ func takeTurns[Group comparable](attachments []attachment, groupOf func(attachme
 	slices.SortStableFunc(attachments, func(a, b attachment) int { return cmp.Compare(a.rank, b.rank) })
 }
 
-// readHeader returns at least those fields of a document that decide whether it has been replaced. It returns nil after
-// recording an error.
-func (s *subject) readHeader(ctx context.Context, a attachment, layer oci.Descriptor) *Report {
-	if header, ok := s.headers.Get(layer.Digest); ok {
-		return header
-	}
-
-	report, err := s.Read(ctx, s.repo, layer)
-	if err != nil {
-		s.addError(a, layer, err)
-		return nil
-	}
-	return report.header()
-}
-
-// readLayer adds the document in a layer.
-func (s *subject) readLayer(ctx context.Context, a attachment, layer oci.Descriptor) {
-	report, err := s.Read(ctx, s.repo, layer)
-	if err != nil {
-		s.addError(a, layer, err)
-		return
-	}
-
-	document := a.document(report)
-	entries := report.entries()
+// addDocument adds a document that no other one replaces.
+func (s *subject) addDocument(document *Attached) {
+	entries := document.contents.packages + document.contents.findings + document.contents.statements
 	if entries > s.entriesLeft {
-		s.found.Omitted = append(s.found.Omitted, a.Digest)
+		s.found.Omitted = append(s.found.Omitted, document.Manifest)
 		return
 	}
 	s.entriesLeft -= entries
@@ -308,7 +286,7 @@ func (a attachment) scanner() string {
 	return strings.ToLower(shortLine(a.manifest.Annotations[model.AnnotationScanTool]))
 }
 
-// annotated applies the annotations of `pier scan run` to a copy of a report. They say what the content can't: Trivy's
+// annotated applies the annotations of `pier scan run` to a copy of a header. They say what the content can't: Trivy's
 // CycloneDX looks the same after a clean scan as without a scan, and Grype's SBOM includes findings that go stale.
 func (a attachment) annotated(original *Report) *Report {
 	report := *original
@@ -329,7 +307,7 @@ func (a attachment) annotated(original *Report) *Report {
 	case role == model.ScanSBOM && report.Kind == KindScan:
 		report.Kind = KindSBOM
 		report.Scanned = false
-		report.Findings = nil
+		report.contents.findings = 0
 		report.Counts = Counts{}
 	}
 	return &report

@@ -2,6 +2,7 @@ package report
 
 import (
 	"cmp"
+	"hash/maphash"
 	"slices"
 	"strings"
 )
@@ -10,8 +11,15 @@ import (
 const maxMergedAliases = 32
 
 // IDs returns the ID of the vulnerability, followed by its aliases.
-func (r Result) IDs() []string {
-	return append([]string{r.ID}, r.Aliases...)
+func (f Finding) IDs() []string {
+	return append([]string{f.ID}, f.Aliases...)
+}
+
+// detached returns a copy of the finding with the result's dismissal, which keeps no document in memory.
+func (r Result) detached() Finding {
+	finding := *r.Finding
+	finding.Dismissal = r.Dismissal
+	return finding
 }
 
 // Summary returns the findings of this document alone, without the VEX statements of other documents.
@@ -23,8 +31,9 @@ func (a *Attached) Summary() Summary {
 
 func (a *Attached) results() []Result {
 	results := make([]Result, len(a.Findings))
-	for i, finding := range a.Findings {
-		results[i] = Result{Finding: finding, Source: a}
+	for i := range a.Findings {
+		finding := &a.Findings[i]
+		results[i] = Result{Finding: finding, Dismissal: finding.Dismissal, Source: a}
 		if finding.Dismissal != nil {
 			results[i].DismissedIn = a
 		}
@@ -32,22 +41,54 @@ func (a *Attached) results() []Result {
 	return results
 }
 
+// resultsOf returns a list of findings for each scan.
+func resultsOf(scans []*Attached) [][]Result {
+	var lists [][]Result
+	for _, scan := range scans {
+		lists = append(lists, scan.results())
+	}
+	return lists
+}
+
 // findingKey names a vulnerability in a package. Findings from different reports are the same if they share a key.
 type findingKey struct{ id, pkg, version string }
 
-// keys returns the keys of a finding. Scanners name some packages differently, but agree on their package URLs.
-func (r Result) keys() []findingKey {
-	purlName, purlVersion := splitPackageURL(r.PURL)
+// keyHash stands for a findingKey in a map, which would otherwise take more memory than the findings. It has 64 bits
+// and a random seed, so a collision is neither to be expected nor can a report provoke one.
+type keyHash uint64
 
-	var keys []findingKey
-	for _, id := range r.IDs() {
+// keyHasher computes the keys of findings. Only the results of the same keyHasher can be compared.
+type keyHasher struct {
+	seed   maphash.Seed
+	hashes []keyHash
+}
+
+func newKeyHasher() *keyHasher { return &keyHasher{seed: maphash.MakeSeed()} }
+
+// keysOf returns the keys of a finding, in a slice that the next call overwrites. Scanners name some packages
+// differently, but agree on their package URLs.
+func (h *keyHasher) keysOf(f *Finding) []keyHash {
+	name := strings.ToLower(groupWithSlash(f.Package))
+	purlName, purlVersion := splitPackageURL(f.PURL)
+
+	add := func(id string) {
 		id = strings.ToUpper(id)
-		keys = append(keys, findingKey{id: id, pkg: strings.ToLower(groupWithSlash(r.Package)), version: r.Version})
+		h.add(findingKey{id: id, pkg: name, version: f.Version})
 		if purlName != "" {
-			keys = append(keys, findingKey{id: id, pkg: purlName, version: cmp.Or(purlVersion, r.Version)})
+			h.add(findingKey{id: id, pkg: purlName, version: cmp.Or(purlVersion, f.Version)})
 		}
 	}
-	return keys
+
+	h.hashes = h.hashes[:0]
+	add(f.ID)
+	for _, alias := range f.Aliases {
+		add(alias)
+	}
+	return h.hashes
+}
+
+func (h *keyHasher) add(key findingKey) {
+	h.hashes = append(h.hashes, keyHash(maphash.Comparable(h.seed, key)))
 }
 
 // mergeResults merges the findings of several scans or platforms, and sorts them by severity. Findings within one list
@@ -57,7 +98,7 @@ func mergeResults(lists [][]Result) []Result {
 		return lists[0]
 	}
 
-	m := merger{positions: make(map[findingKey][]int)}
+	m := merger{hasher: newKeyHasher(), first: make(map[keyHash]int32), further: make(map[keyHash][]int32)}
 	for _, list := range lists {
 		m.add(list)
 	}
@@ -70,39 +111,56 @@ func mergeResults(lists [][]Result) []Result {
 
 // merger pairs each finding of a list with at most one finding of the earlier lists.
 type merger struct {
-	results   []Result
-	positions map[findingKey][]int // the indexes in results that have a key
+	hasher  *keyHasher
+	results []Result
+	// first holds the first index in results that has a key, and further holds the others. Most keys have only one.
+	first   map[keyHash]int32
+	further map[keyHash][]int32
 
-	taken    map[int]bool       // the results that already stand for a finding of the current list
-	examined map[findingKey]int // how many positions of a key are known to be taken
+	taken    []bool          // whether a result already stands for a finding of the current list
+	examined map[keyHash]int // how many further positions of a key are known to be taken
 }
 
 func (m *merger) add(list []Result) {
-	m.taken = make(map[int]bool, len(list))
-	m.examined = make(map[findingKey]int)
+	clear(m.taken)
+	m.examined = make(map[keyHash]int)
 
 	for _, result := range list {
-		keys := result.keys()
+		keys := m.hasher.keysOf(result.Finding)
 
 		position, found := m.findPartner(keys)
 		if found {
 			m.results[position] = mergePair(m.results[position], result)
 		} else {
-			position = len(m.results)
+			position = int32(len(m.results))
 			m.results = append(m.results, result)
+			m.taken = append(m.taken, false)
 		}
 
 		m.taken[position] = true
 		for _, key := range keys {
-			m.positions[key] = append(m.positions[key], position)
+			m.index(key, position)
 		}
 	}
 }
 
+func (m *merger) index(key keyHash, position int32) {
+	first, isKnown := m.first[key]
+	if !isKnown {
+		m.first[key] = position
+	} else if first != position {
+		m.further[key] = append(m.further[key], position)
+	}
+}
+
 // findPartner returns the position of a result that has one of the keys, and that isn't taken yet.
-func (m *merger) findPartner(keys []findingKey) (int, bool) {
+func (m *merger) findPartner(keys []keyHash) (int32, bool) {
 	for _, key := range keys {
-		for _, position := range m.positions[key][m.examined[key]:] {
+		if first, isKnown := m.first[key]; isKnown && !m.taken[first] {
+			return first, true
+		}
+
+		for _, position := range m.further[key][m.examined[key]:] {
 			if !m.taken[position] {
 				return position, true
 			}
@@ -122,13 +180,33 @@ func mergePair(kept, other Result) Result {
 		kept, other = other, kept
 	}
 
-	aliases := union(kept.IDs(), other.IDs())[1:]
-	kept.Aliases = aliases[:min(len(aliases), maxMergedAliases)]
-	kept.Fixed = cmp.Or(kept.Fixed, other.Fixed)
-	kept.Title = cmp.Or(kept.Title, other.Title)
-	kept.URL = cmp.Or(kept.URL, other.URL)
-	kept.CVEs = union(kept.CVEs, other.CVEs)
-	kept.Program = cmp.Or(kept.Program, other.Program)
-	kept.PURL = cmp.Or(kept.PURL, other.PURL)
+	if kept.lacksAnyOf(other.Finding) {
+		kept.Finding = kept.filledFrom(other.Finding)
+	}
 	return kept
+}
+
+// lacksAnyOf reports whether filledFrom may add something. The platforms of an image mostly have equal findings, which
+// then need no memory for a copy.
+func (f *Finding) lacksAnyOf(other *Finding) bool {
+	lacks := func(own, others string) bool { return own == "" && others != "" }
+	hasSameIDs := f.ID == other.ID && slices.Equal(f.Aliases, other.Aliases) && slices.Equal(f.CVEs, other.CVEs)
+
+	return !hasSameIDs || lacks(f.Fixed, other.Fixed) || lacks(f.Title, other.Title) || lacks(f.URL, other.URL) ||
+		lacks(f.Program, other.Program) || lacks(f.PURL, other.PURL)
+}
+
+// filledFrom returns a copy of the finding whose gaps are filled from another report of it.
+func (f *Finding) filledFrom(other *Finding) *Finding {
+	aliases := union(f.IDs(), other.IDs())[1:]
+
+	filled := *f
+	filled.Aliases = aliases[:min(len(aliases), maxMergedAliases)]
+	filled.Fixed = cmp.Or(f.Fixed, other.Fixed)
+	filled.Title = cmp.Or(f.Title, other.Title)
+	filled.URL = cmp.Or(f.URL, other.URL)
+	filled.CVEs = union(f.CVEs, other.CVEs)
+	filled.Program = cmp.Or(f.Program, other.Program)
+	filled.PURL = cmp.Or(f.PURL, other.PURL)
+	return &filled
 }

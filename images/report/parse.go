@@ -52,12 +52,15 @@ type document struct {
 // Parse parses a JSON document: CycloneDX, SPDX, SARIF, OpenVEX, SLSA provenance, or the native output of Grype or
 // Trivy. It unwraps in-toto statements, DSSE envelopes and Sigstore bundles, without verifying their signatures. It
 // returns ErrFormat for any other format, and ErrInvalid if the document is malformed or too large.
-func Parse(data []byte) (*Report, error) {
+func Parse(data []byte) (*Report, error) { return parseWithin(data, maxElements) }
+
+// parseWithin is like Parse, but returns errElements if the document has more than the given number of array elements.
+func parseWithin(data []byte, elements int) (*Report, error) {
 	if len(data) > MaxSize {
 		return nil, errTooLarge
 	}
 
-	report, err := parse(data, maxWrappers)
+	report, err := parse(data, maxWrappers, elements)
 	if err != nil {
 		return nil, err
 	}
@@ -69,11 +72,11 @@ func Parse(data []byte) (*Report, error) {
 }
 
 // parse detects the format of a document and converts it, after removing up to the given number of wrappers.
-func parse(data []byte, wrappers int) (*Report, error) {
+func parse(data []byte, wrappers, elements int) (*Report, error) {
 	var d document
-	err := decode(data, &d)
+	err := decode(data, &d, elements)
 
-	convert := d.converter(wrappers)
+	convert := d.converter(wrappers, elements)
 	if convert == nil && (err == nil || errors.Is(err, errFieldType)) {
 		return nil, ErrFormat // An unknown format may use a field such as "results" for something else.
 	}
@@ -84,7 +87,7 @@ func parse(data []byte, wrappers int) (*Report, error) {
 }
 
 // converter returns the function that converts the document to a Report, or nil if the format is unknown.
-func (d *document) converter(wrappers int) func() (*Report, error) {
+func (d *document) converter(wrappers, elements int) func() (*Report, error) {
 	switch {
 	case d.BOMFormat == "CycloneDX":
 		return d.cycloneDX.report
@@ -99,12 +102,12 @@ func (d *document) converter(wrappers int) func() (*Report, error) {
 	case d.isOpenVEX():
 		return d.openVEX.report
 	case strings.HasPrefix(d.PredicateType, "https://slsa.dev/provenance/"):
-		return func() (*Report, error) { return parseProvenance(d.Predicate) }
+		return func() (*Report, error) { return parseProvenance(d.Predicate, elements) }
 	}
 
 	for _, inner := range [][]byte{d.Payload, d.Envelope.Payload, d.Predicate, d.Scanner.Result} {
 		if len(inner) > 0 && wrappers > 0 {
-			return func() (*Report, error) { return parse(unquote(inner), wrappers-1) }
+			return func() (*Report, error) { return parse(unquote(inner), wrappers-1, elements) }
 		}
 	}
 	return nil
@@ -121,10 +124,10 @@ func unquote(value []byte) []byte {
 }
 
 // decode is like json.Unmarshal, but bounds memory use by rejecting documents with too many elements or very long keys.
-func decode(data []byte, into any) error {
+func decode(data []byte, into any, elements int) error {
 	shape := jsonlimit.Measure(data)
-	if shape.Elements > maxElements {
-		return errTooMany
+	if shape.Elements > elements {
+		return errElements
 	}
 	if shape.Path > jsonlimit.MaxPath {
 		return errLongKeys

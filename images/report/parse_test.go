@@ -218,13 +218,6 @@ func TestParseChartReadsValidChartsAndRejectsInvalidOnes(t *testing.T) {
 	}
 }
 
-func TestCachedSizeIncludesTexts(t *testing.T) {
-	result := parsed{report: &Report{Chart: &Chart{Readme: strings.Repeat("x", 5000)}}}
-	if size := result.size(); size < 5000 {
-		t.Errorf("a chart with a README of 5000 bytes counts as %d bytes, want at least 5000", size)
-	}
-}
-
 // fuzz runs a fuzz test of a parser. The parser must return ErrFormat, ErrInvalid, or a report whose findings are
 // sorted by severity, whose counts are right, and whose texts respect the length limit.
 func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
@@ -238,6 +231,7 @@ func fuzz(f *testing.F, parse func([]byte) (*Report, error), seeds ...string) {
 		} else if err != nil {
 			t.Fatalf("the parser returned %v, want ErrFormat, ErrInvalid or no error", err)
 		}
+		checkPacking(t, r)
 		if r.Kind == "" || (r.Scanned && (r.Kind != KindScan || r.Failed)) {
 			t.Errorf("the parsed report = %+v, want a kind, and Scanned only for a scan that didn't fail", r)
 		}

@@ -42,9 +42,9 @@ type buildKitMetadata struct {
 }
 
 // parseProvenance extracts the builder, the source repository and the commit from an SLSA predicate.
-func parseProvenance(predicate []byte) (*Report, error) {
+func parseProvenance(predicate []byte, elements int) (*Report, error) {
 	var d slsa
-	if err := decode(predicate, &d); err != nil {
+	if err := decode(predicate, &d, elements); err != nil {
 		return nil, err
 	}
 

@@ -3,6 +3,7 @@ package report
 import (
 	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"slices"
 	"strings"
@@ -77,9 +78,15 @@ func (f Finding) hasID(id string) bool {
 
 // Named returns the findings of the vulnerability with any of the given IDs. Dismissed findings come last.
 func (s Summary) Named(ids ...string) []Result {
-	return slices.DeleteFunc(slices.Concat(s.Findings, s.Dismissed), func(r Result) bool {
-		return !slices.ContainsFunc(ids, r.hasID)
-	})
+	var named []Result
+	for _, list := range [][]Result{s.Findings, s.Dismissed} {
+		for _, result := range list {
+			if slices.ContainsFunc(ids, result.hasID) {
+				named = append(named, result)
+			}
+		}
+	}
+	return named
 }
 
 func (q Query) matchesFinding(f Finding) bool {
@@ -94,37 +101,47 @@ func (q Query) matchesFinding(f Finding) bool {
 	return passesFilter && (isNamed || q.matchesPackage(f.Package))
 }
 
-// results returns the findings and packages of one platform that match. A package is a Result without an ID.
-func (q Query) results(summary Summary) []Result {
-	var results []Result
-	for _, list := range [][]Result{summary.Findings, summary.Dismissed} {
-		for _, result := range list {
-			if q.matchesFinding(result.Finding) {
-				results = append(results, result)
+// results yields the findings and packages of one platform that match. A package is a Result without an ID.
+func (q Query) results(summary Summary) iter.Seq[Result] {
+	return func(yield func(Result) bool) {
+		for _, list := range [][]Result{summary.Findings, summary.Dismissed} {
+			for _, result := range list {
+				if q.matchesFinding(result.detached()) && !yield(result) {
+					return
+				}
 			}
 		}
-	}
-	if q.hasFilter() {
-		return results
-	}
 
-	seen := make(map[Package]bool) // Scans and SBOMs usually list the same packages.
-	addPackage := func(source *Attached, name, version string) {
-		if pkg := (Package{Name: name, Version: version}); q.matchesPackage(name) && !seen[pkg] {
-			seen[pkg] = true
-			results = append(results, Result{Finding: Finding{Package: name, Version: version}, Source: source})
+		if !q.hasFilter() {
+			q.yieldPackages(summary, yield)
 		}
+	}
+}
+
+func (q Query) yieldPackages(summary Summary, yield func(Result) bool) {
+	seen := make(map[Package]bool) // Scans and SBOMs usually list the same packages.
+	offer := func(source *Attached, name, version string) (wantsMore bool) {
+		pkg := Package{Name: name, Version: version}
+		if !q.matchesPackage(name) || seen[pkg] {
+			return true
+		}
+
+		seen[pkg] = true
+		return yield(Result{Finding: &Finding{Package: name, Version: version}, Source: source})
 	}
 
 	for _, document := range slices.Concat(summary.OfKind(KindSBOM), summary.OfKind(KindScan)) {
 		for _, pkg := range document.Packages {
-			addPackage(document, pkg.Name, pkg.Version)
+			if !offer(document, pkg.Name, pkg.Version) {
+				return
+			}
 		}
 		for _, finding := range document.Findings {
-			addPackage(document, finding.Package, finding.Version)
+			if !offer(document, finding.Package, finding.Version) {
+				return
+			}
 		}
 	}
-	return results
 }
 
 // LinksIDs reports whether the finding gives several IDs for one vulnerability, unlike an advisory that covers several.

@@ -6,31 +6,21 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
-	"time"
 
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
 	"pier/images/inspect"
-	"pier/internal/cache"
 	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
 
-const (
-	// maxParsers is how many documents are parsed concurrently. Each may take several times MaxSize in memory.
-	maxParsers = 2
-	// maxQueued is how many documents may wait to be parsed in the background. If the queue is full, a document is
-	// dropped, and is queued the next time that it is requested.
-	maxQueued = 1024
-	// readTimeout limits how long it may take to read a document, which may come from another node.
-	readTimeout = 20 * time.Second
-	// headerCacheSize is how many bytes the cached headers may take, and headerSize is the size of one without its texts.
-	headerCacheSize = 16 << 20
-	headerSize      = 400
-)
+// maxQueued is how many documents may wait to be parsed in the background. If the queue is full, a document is dropped,
+// and is queued the next time that it is requested.
+const maxQueued = 1024
 
 // ErrPending means that a document hasn't been parsed yet, or that its blob can't be read now. A later call may
 // succeed.
@@ -41,50 +31,37 @@ var errNotStored = fmt.Errorf("%w: the repository doesn't have its file", ErrPen
 
 // Reader finds, parses and caches the documents that are attached to images. Callers must check the client's pull
 // permission themselves. A Reader is safe for concurrent use.
+//
+// A method that returns findings or packages also returns a function done, and holds a turn of the Budget until that is
+// called. Copy what you need and call done promptly: before you wait for anything, write to a client, or use the Reader
+// again.
 type Reader struct {
-	state       *fsm.State
-	inspector   *inspect.Reader
-	open        func(context.Context, model.Blob) (io.ReadCloser, error)
-	cache       cache.Sized[cacheKey, parsed]
-	parserSlots chan struct{}
-	queue       chan source
-	// headers holds reports without their entries. That is enough to tell that a report has been replaced, so that
-	// replaced reports needn't stay in the cache.
-	headers cache.Sized[digest.Digest, *Report]
+	state     *fsm.State
+	inspector *inspect.Reader
+	open      func(context.Context, model.Blob) (io.ReadCloser, error)
+	budget    *Budget
+	cache     reportCache
+	queue     chan source
 }
 
-// source is a blob to parse.
-type source struct {
-	blob  model.Blob
-	chart bool
-}
-
-func (s source) key() cacheKey {
-	return cacheKey{digest: s.blob.Digest, chart: s.chart}
-}
-
-// parse parses the content of the blob, either as a Helm chart or as a JSON document.
-func (s source) parse(data []byte) (*Report, error) {
-	if s.chart {
-		return ParseChart(data)
-	}
-	return Parse(data)
-}
-
-// NewReader returns a Reader that calls open to read blobs. Call Run to enable parsing in the background.
+// NewReader returns a Reader that calls open to read blobs, and whose Budget suits the node's resources. Call Run to
+// enable parsing in the background.
 func NewReader(
 	state *fsm.State, inspector *inspect.Reader, open func(context.Context, model.Blob) (io.ReadCloser, error),
+	resources limits.Resources,
 ) *Reader {
 	return &Reader{
-		state:       state,
-		inspector:   inspector,
-		open:        open,
-		cache:       cache.NewSized[cacheKey, parsed](limits.CacheSize(cacheSize)),
-		headers:     cache.NewSized[digest.Digest, *Report](limits.CacheSize(headerCacheSize)),
-		parserSlots: make(chan struct{}, maxParsers),
-		queue:       make(chan source, maxQueued),
+		state:     state,
+		inspector: inspector,
+		open:      open,
+		budget:    newBudget(resources),
+		cache:     newReportCache(),
+		queue:     make(chan source, maxQueued),
 	}
 }
+
+// Budget returns the Reader's budget, for metrics.
+func (r *Reader) Budget() *Budget { return r.budget }
 
 // Run parses queued documents in the background until ctx ends. A document is queued when its caller doesn't wait for
 // it. Run always returns nil.
@@ -93,46 +70,22 @@ func (r *Reader) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case s := <-r.queue:
-			_, _ = r.load(ctx, s) // The next caller gets the result from the cache, or queues the document again.
+		case src := <-r.queue:
+			r.parseQueued(ctx, src)
 		}
 	}
 }
 
-// Read returns the parsed document in a layer. If ctx ends first, it queues the document for Run. It returns ErrPending
-// if the document isn't available yet, ErrFormat if its format is unknown, and ErrInvalid if it is malformed.
-func (r *Reader) Read(ctx context.Context, repo oci.Repo, layer oci.Descriptor) (*Report, error) {
-	// Check the repository before the cache, because a manifest can name a blob that belongs to another repository.
-	blob, err := r.state.Blob(repo, layer.Digest)
-	if errors.Is(err, fsm.ErrBlobUnknown) {
-		return nil, errNotStored
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrPending, err)
-	}
-	if blob.Size > MaxSize {
-		return nil, errTooLarge
+// parseQueued ignores errors. The next caller gets the result from the cache, or queues the document again.
+func (r *Reader) parseQueued(ctx context.Context, src source) {
+	if _, isCached := r.cache.whole.Get(src.key()); isCached {
+		return
 	}
 
-	src := source{blob: blob, chart: layer.MediaType == ChartType}
-	if result, ok := r.cache.Get(src.key()); ok {
-		return result.report, result.err
+	background := &reading{Reader: r, request: ctx, largeWait: ctx, patience: math.MaxInt64}
+	if background.checkReachable(src) == nil {
+		background.parseInTurn(src)
 	}
-
-	// What has been read so far is cached, so the next inspection gets further.
-	inspection := r.inspector.Inspect(ctx, repo)
-	if err := inspection.ChargeBlob(blob.Size); err != nil {
-		if errors.Is(err, inspect.ErrLate) && !inspection.IsExceeded() {
-			r.enqueue(src)
-		}
-		return nil, fmt.Errorf("%w: %w", ErrPending, err)
-	}
-
-	report, err := r.load(ctx, src)
-	if errors.Is(err, ErrPending) && ctx.Err() != nil {
-		r.enqueue(src)
-	}
-	return report, err
 }
 
 // enqueue leaves a document to Run, unless the queue is full.
@@ -143,83 +96,37 @@ func (r *Reader) enqueue(src source) {
 	}
 }
 
-// load returns a document from the cache, or else parses and caches it. It returns ErrPending once ctx has ended.
-func (r *Reader) load(ctx context.Context, src source) (*Report, error) {
-	if ctx.Err() != nil {
-		return nil, ErrPending
-	}
-
-	select {
-	case <-ctx.Done():
-		return nil, ErrPending
-	case r.parserSlots <- struct{}{}:
-		defer func() { <-r.parserSlots }()
-	}
-
-	// Another caller may have parsed the document while this one waited for a slot.
-	if result, ok := r.cache.Get(src.key()); ok {
-		return result.report, result.err
-	}
-
-	data, err := r.content(ctx, src.blob)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrPending, err)
-	}
-
-	var result parsed
-	result.report, result.err = src.parse(data)
-	if result.size() > cacheSize/4 {
-		result = parsed{err: errTooMany} // A report of this size would evict too many others from the cache.
-	}
-
-	if report := result.report; report != nil && !src.chart {
-		header := report.header()
-		r.headers.Add(src.blob.Digest, header, headerSize+len(header.ToolName)+len(header.Name))
-	}
-
-	// A report that is larger than the cache must still be kept, or a caller that doesn't wait would never get it.
-	r.cache.Add(src.key(), result, min(result.size(), limits.CacheSize(cacheSize)))
-	return result.report, result.err
+// Header returns the document in a layer, without its findings, packages and statements, and without the files of a
+// chart. If the blob doesn't arrive in time, it queues the document for Run. It returns ErrPending if the document
+// isn't available yet, ErrFormat if its format is unknown, and ErrInvalid if it is malformed.
+func (r *Reader) Header(ctx context.Context, repo oci.Repo, layer oci.Descriptor) (*Report, error) {
+	return r.newReading(ctx, repo).readHeader(layer)
 }
 
-// mayReopen reports whether the document has a VEX statement that keeps a finding open.
-func (r *Report) mayReopen() bool {
-	return r.reopens || slices.ContainsFunc(r.Statements, func(s Statement) bool { return !s.Status.Dismisses() })
-}
+// SayTheSame reports whether the documents in two layers are of the same kind, and have the same findings. SBOMs must
+// also list the same packages. The result is false if one of the documents can't be read.
+func (r *Reader) SayTheSame(ctx context.Context, repo oci.Repo, a, b oci.Descriptor) bool {
+	call := r.newReading(ctx, repo)
 
-// header returns the report without its entries.
-func (r *Report) header() *Report {
-	return &Report{
-		Kind:      r.Kind,
-		ToolName:  r.ToolName,
-		Name:      r.Name,
-		Failed:    r.Failed,
-		OfSource:  r.OfSource,
-		Timestamp: r.Timestamp,
-		reopens:   r.mayReopen(),
-	}
-}
-
-// content reads a whole blob. It verifies the digest, so that the result of parsing a damaged replica is never cached.
-func (r *Reader) content(ctx context.Context, blob model.Blob) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-
-	reader, err := r.open(ctx, blob)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = reader.Close() }()
-
-	data := make([]byte, blob.Size)
-	if _, err := io.ReadFull(reader, data); err != nil {
-		return nil, err
+	var documents []*Attached
+	for _, layer := range []oci.Descriptor{a, b} {
+		header, err := call.readHeader(layer)
+		if err != nil {
+			return false
+		}
+		documents = append(documents, &Attached{Report: new(*header)})
 	}
 
-	if blob.Digest.Algorithm().FromBytes(data) != blob.Digest {
-		return nil, oci.ErrDigestInvalid
+	first, second := documents[0], documents[1]
+	if first.Kind != second.Kind {
+		return false
 	}
-	return data, nil
+
+	loaded := call.load(documents, first.Kind == KindSBOM)
+	defer loaded.done()
+
+	hasSamePackages := slices.Equal(first.Packages, second.Packages)
+	return len(loaded.failed) == 0 && hasSamePackages && first.HasSameFindings(second.Report)
 }
 
 // MarkDocuments adds the blobs of the reports, SBOMs and attestations of an image and its platforms to a set. If there

@@ -5,7 +5,6 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
-	"pier/internal/oci"
 )
 
 // This file decides when a document no longer counts because a newer one has replaced it. Between two manifests, all
@@ -101,7 +100,6 @@ func (a *Attached) isLaterThan(old *Attached) bool {
 type candidate struct {
 	*Attached
 	attachment attachment
-	layer      oci.Descriptor
 	position   int // Within an attestation, later documents have lower positions.
 }
 

@@ -12,8 +12,10 @@ import (
 const (
 	// MaxSize is the maximum size of a document in bytes. For a Helm chart, it also limits the uncompressed size.
 	MaxSize = 32 << 20
-	// maxEntries limits the total number of packages, findings, statements, products and aliases in a Report.
+	// maxEntries limits the total number of packages, findings, statements and products in a Report.
 	maxEntries = 100_000
+	// maxOtherIDs limits the total number of aliases and CVEs of its findings and statements.
+	maxOtherIDs = 400_000
 	// maxText is the length in bytes at which names, versions and titles are truncated.
 	maxText = 200
 )
@@ -26,13 +28,14 @@ var (
 
 	errTooLarge  = fmt.Errorf("%w: larger than the limit of %d MiB", ErrInvalid, MaxSize>>20)
 	errTooMany   = fmt.Errorf("%w: too many packages, findings or other entries", ErrInvalid)
+	errElements  = fmt.Errorf("%w in its lists", errTooMany)
 	errLongKeys  = fmt.Errorf("%w: the names of its fields are too long", ErrInvalid)
 	errNoID      = fmt.Errorf("%w: a vulnerability has no ID", ErrInvalid)
 	errFieldType = fmt.Errorf("%w: a field has the wrong type", ErrInvalid)
 )
 
-// Report holds the parts of a document that Pier displays. Reports are cached and shared, so callers must not modify
-// them.
+// Report holds the parts of a document that Pier displays. Its findings, packages and statements are its entries, and
+// the rest is its header. Headers are cached and shared, so callers must not modify a Report.
 type Report struct {
 	Format string // CycloneDX, SPDX, SARIF, Grype JSON, Trivy JSON, OpenVEX, SLSA or Helm
 	Kind   Kind
@@ -61,7 +64,9 @@ type Report struct {
 	Provenance *Provenance
 	Chart      *Chart
 
-	reopens bool // stands in for the statements in a header
+	// These fields are set only in the reports of a Reader, which load their entries on demand.
+	source   source
+	contents contents
 }
 
 // Kind says what a document is for, whatever its format.
@@ -153,7 +158,7 @@ type Component struct {
 }
 
 // Severity says how bad a finding is. A higher value is worse.
-type Severity int
+type Severity int64
 
 // These are the severities. Low includes what scanners call negligible or informational.
 const (
@@ -195,12 +200,8 @@ func (c Counts) Compare(other Counts) int {
 // entries returns the number that maxEntries limits.
 func (r *Report) entries() int {
 	count := len(r.Packages) + len(r.Findings) + len(r.Statements)
-	for _, f := range r.Findings {
-		count += len(f.Aliases) + len(f.CVEs)
-	}
-
 	for _, s := range r.Statements {
-		count += len(s.Aliases) + len(s.Products)
+		count += len(s.Products)
 		for _, product := range s.Products {
 			count += len(product.Subcomponents)
 		}
@@ -208,9 +209,30 @@ func (r *Report) entries() int {
 	return count
 }
 
+// otherIDs returns the number that maxOtherIDs limits.
+func (r *Report) otherIDs() int {
+	count := 0
+	for _, f := range r.Findings {
+		count += len(f.Aliases) + len(f.CVEs)
+	}
+	for _, s := range r.Statements {
+		count += len(s.Aliases)
+	}
+	return count
+}
+
+// HasStatements reports whether the document has VEX statements, even if only its header has been read.
+func (r *Report) HasStatements() bool { return r.contents.statements > 0 || len(r.Statements) > 0 }
+
+// mayReopen reports whether the document has a VEX statement that keeps a finding open.
+func (r *Report) mayReopen() bool {
+	keepsOpen := func(s Statement) bool { return !s.Status.Dismisses() }
+	return r.contents.reopens || slices.ContainsFunc(r.Statements, keepsOpen)
+}
+
 // finish sorts and counts the entries. It removes duplicate packages, which SBOMs list once for each location.
 func (r *Report) finish() error {
-	if r.entries() > maxEntries {
+	if r.entries() > maxEntries || r.otherIDs() > maxOtherIDs {
 		return errTooMany
 	}
 
@@ -230,9 +252,7 @@ func (r *Report) finish() error {
 		)
 	})
 
-	// Copy the slices to drop their spare capacity, which the cache would hold on to without accounting for it.
-	r.Packages = append([]Package(nil), slices.Compact(r.Packages)...)
-	r.Findings = append([]Finding(nil), r.Findings...)
+	r.Packages = slices.Compact(r.Packages)
 
 	for i, f := range r.Findings {
 		r.Findings[i].separateCVEs()
@@ -243,7 +263,7 @@ func (r *Report) finish() error {
 	return nil
 }
 
-// shortLine truncates text to about maxText bytes and collapses its white space. It returns a copy, so that a cached
+// shortLine truncates text to about maxText bytes and collapses its white space. It returns a copy, so that a
 // report doesn't keep the longer original in memory.
 func shortLine(text string) string {
 	if len(text) > maxText {

@@ -20,6 +20,9 @@ const (
 
 	// maxCompleteMatches replaces maxImageMatches in a complete search. It only keeps a page small enough for clients.
 	maxCompleteMatches = 10_000
+	// maxPageText limits the bytes of text in the matches of a page, which stay in memory after their turn. A page ends
+	// at a quarter of that, so that its last image is cut only if it has several MiB itself.
+	maxPageText = 4 << 20
 
 	// searchTime is the time after which a page of results is ended early. It is also the timeout for each image.
 	searchTime = 4 * time.Second
@@ -89,6 +92,7 @@ type Search struct {
 	query    Query
 	scope    *Scope
 	deadline time.Time
+	textSize int // the bytes of text in Matches
 }
 
 // NewSearch returns a Search that collects one page of results. A nil scope selects all tagged images. NewSearch fails
@@ -134,7 +138,8 @@ func (s *Search) Repository(ctx context.Context, repo oci.Repo, after string) (b
 
 // endIfFull reports whether the page has enough matches or has run out of time. If so, it sets Next.
 func (s *Search) endIfFull(repo oci.Repo, position string) bool {
-	if len(s.Matches) < maxPageMatches && !time.Now().After(s.deadline) {
+	hasRoom := len(s.Matches) < maxPageMatches && s.textSize <= maxPageText/4
+	if hasRoom && !time.Now().After(s.deadline) {
 		return false
 	}
 
@@ -203,7 +208,9 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), searchTime)
 	defer cancel()
 
-	summaries := s.reader.Summarize(ctx, image.Repo, image.Digest)
+	summaries, done := s.reader.Platforms(ctx, Selection{Repo: image.Repo, Image: image.Digest, Packages: true})
+	defer done()
+
 	s.count(ctx, image.Repo, image.Digest, summaries)
 
 	limit := maxImageMatches
@@ -219,18 +226,19 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 	firstPlatform := make(map[matchKey]int)
 
 	for i, summary := range summaries {
-		for _, result := range s.query.results(summary) {
+		for result := range s.query.results(summary) {
 			key := matchKey{findingKey{result.ID, result.Package, result.Version}, result.Source, result.DismissedIn}
 			if first, ok := firstPlatform[key]; ok && first != i {
 				continue
 			}
 			firstPlatform[key] = i
 
-			if limit == 0 {
+			if limit == 0 || s.textSize > maxPageText {
 				s.Coverage.Cut++
 				return
 			}
 			limit--
+			s.textSize += result.textSize()
 			s.Matches = append(s.Matches, image.with(result))
 		}
 	}
@@ -238,7 +246,8 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 
 // with returns a copy of m that describes a result. It doesn't refer to the documents, which can be large.
 func (m Match) with(result Result) Match {
-	m.Finding = result.Finding
+	m.Finding = result.detached()
+	m.Title, m.PURL, m.Program = "", "", "" // No search shows these texts.
 	m.Platform = result.Source.Platform
 	m.Attachment = result.Source.ShownManifest()
 	m.Pushed = result.Source.Pushed
@@ -251,6 +260,18 @@ func (m Match) with(result Result) Match {
 		m.DismissedBy = document.By
 	}
 	return m
+}
+
+// textSize returns how many bytes of text a match copies from the result.
+func (r Result) textSize() int {
+	size := len(r.Package) + len(r.Version) + len(r.Fixed) + len(r.URL) + len(r.Location)
+	for _, id := range r.Names() {
+		size += len(id)
+	}
+	if r.Dismissal != nil {
+		size += len(r.Dismissal.Author) + len(r.Dismissal.Reason)
+	}
+	return size
 }
 
 // count adds a manifest to the coverage. Scanners skip charts and other artifacts, so their lack of a scan is no gap.
@@ -269,7 +290,8 @@ func (s *Search) count(ctx context.Context, repo oci.Repo, d digest.Digest, plat
 // lacksPackageList reports whether no document lists the packages of a platform. Some reports, such as Grype's JSON,
 // name only the packages that have findings.
 func lacksPackageList(platform Summary) bool {
-	return !slices.ContainsFunc(platform.Documents, func(document *Attached) bool { return len(document.Packages) > 0 })
+	listsPackages := func(document *Attached) bool { return document.contents.packages > 0 }
+	return !slices.ContainsFunc(platform.Documents, listsPackages)
 }
 
 // add counts one image, given the documents of all its platforms.

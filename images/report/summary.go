@@ -33,7 +33,10 @@ type Attached struct {
 
 // Result is a finding together with the documents that it comes from.
 type Result struct {
-	Finding
+	// Several platforms can share the Finding, so it must not be modified.
+	*Finding
+	// Dismissal is nil unless the scan itself, a VEX statement or an allowlist dismisses the finding.
+	Dismissal *Dismissal
 	// Source is the scan that reports the finding. If several do, it is the newest of those that rate it highest.
 	Source *Attached
 	// DismissedIn is the VEX document or the scan that dismisses the finding. It is nil if Dismissal is nil. For an
@@ -52,7 +55,7 @@ type Failure struct {
 }
 
 // Summary is what the attached documents say about one platform of an image or, as a result of Combine, about all its
-// platforms. It keeps the documents in memory, so callers that hold many summaries should copy what they need.
+// platforms. It keeps the documents in memory, so callers must copy what they need after their turn; see Reader.
 type Summary struct {
 	// Platform is set for a manifest in an index, for example to "linux/arm64". Digest identifies that manifest.
 	Platform string
@@ -134,7 +137,11 @@ func Combine(summaries []Summary) Summary {
 
 	var lists [][]Result
 	for _, summary := range summaries {
-		lists = append(lists, slices.Concat(summary.Findings, summary.Dismissed))
+		list := summary.Findings
+		if len(summary.Dismissed) > 0 {
+			list = slices.Concat(summary.Findings, summary.Dismissed)
+		}
+		lists = append(lists, list)
 	}
 
 	combined := combineDocuments(summaries)
@@ -155,13 +162,8 @@ func combineDocuments(summaries []Summary) Summary {
 	return combined
 }
 
-// ForPlatform returns the summary of one platform of an image, given the digest of the platform's manifest. An empty
-// digest selects the whole image.
-func ForPlatform(summaries []Summary, platform digest.Digest) Summary {
-	if platform == "" {
-		return Combine(summaries)
-	}
-
+// forPlatform returns the summary of one platform of an image, given the digest of the platform's manifest.
+func forPlatform(summaries []Summary, platform digest.Digest) Summary {
 	var missing Summary
 	for _, summary := range summaries {
 		if summary.Digest == platform {
@@ -191,8 +193,10 @@ func (s *Summary) addFailure(failure *Failure) {
 	}
 }
 
-// setResults counts the findings, and sets the dismissed ones apart.
+// setResults counts the findings, and sets the dismissed ones apart. It reuses the memory of its argument.
 func (s *Summary) setResults(results []Result) {
+	s.Findings = results[:0]
+
 	for _, result := range results {
 		if result.Dismissal != nil {
 			s.Dismissed = append(s.Dismissed, result)

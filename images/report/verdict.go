@@ -124,9 +124,9 @@ func (w *walk) isScanOf(scan *Attached, platform *Summary) bool {
 // SBOM of the same run has to show that it found none.
 func (s Summary) limitationOf(scan *Attached) Caveat {
 	isEmptyInventory := func(sbom *Attached) bool {
-		return sbom.ToolName == scan.ToolName && sbom.By == scan.By && len(sbom.Packages) == 0
+		return sbom.ToolName == scan.ToolName && sbom.By == scan.By && sbom.contents.packages == 0
 	}
-	if len(scan.Findings) == 0 && slices.ContainsFunc(s.OfKind(KindSBOM), isEmptyInventory) {
+	if scan.contents.findings == 0 && slices.ContainsFunc(s.OfKind(KindSBOM), isEmptyInventory) {
 		return NoPackages
 	}
 	return scan.Limitation

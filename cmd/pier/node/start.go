@@ -143,6 +143,7 @@ func (p *parts) openImages(helpers remote.Helpers) {
 		AuditRetention: p.audit.RecordRetention,
 		Outcomes:       &p.outcomes,
 		Hour:           p.opts.Hour,
+		Resources:      p.opts.Resources,
 		Logger:         p.opts.Logger,
 	})
 	p.overview = overview.New(p.state.State, p.images, p.opts.Logger)

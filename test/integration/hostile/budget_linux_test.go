@@ -20,6 +20,7 @@ import (
 
 	"pier/api/client"
 	"pier/images/inspect"
+	"pier/images/report"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -225,7 +226,8 @@ func checkCanceledRequestReadsNothing(t *testing.T, m *meter) {
 	hangUp()
 
 	manifestBytes, _ := m.measure(t, func() {
-		f.Nodes[0].Images.Reports.Summarize(ctx, "app", index.Digest)
+		_, done := f.Nodes[0].Images.Reports.Summarize(ctx, report.Selection{Repo: "app", Image: index.Digest})
+		done()
 		_, _ = f.Nodes[0].Images.Signatures.Verify(ctx, "app", index.Digest)
 	})
 	if manifestBytes > 0 {

@@ -109,11 +109,18 @@ func attachAll(f *apitest.Fixture, subject digest.Digest, uploads ...upload) {
 	}
 }
 
+// summaryOf returns a summary after its turn has ended, so that its documents have only their headers.
+func summaryOf(f *apitest.Fixture, selected report.Selection) report.Summary {
+	summary, done := f.Nodes[0].Images.Reports.Summarize(f.TB.Context(), selected)
+	done()
+	return summary
+}
+
 // wantSummary checks the summary of an image's reports. The string want lists the severity of each finding, followed by
 // whichever of "clean", "failed", "dismissed", "unreadable" and "omitted" apply.
 func wantSummary(f *apitest.Fixture, what string, d digest.Digest, want string) {
 	f.Helper()
-	summary := report.Combine(f.Nodes[0].Images.Reports.Summarize(f.TB.Context(), "app", d))
+	summary := summaryOf(f, report.Selection{Repo: "app", Image: d})
 
 	var got strings.Builder
 	for _, finding := range summary.Findings {
@@ -275,7 +282,7 @@ func TestManyDailyReportsDoNotDisplaceOtherDocuments(t *testing.T) {
 		// The critical finding must count although a VEX document dismisses it, because one of the omitted documents could
 		// withdraw that dismissal.
 		wantSummary(f, "52 documents", d, "critical low omitted omitted")
-		if summary := f.Nodes[0].Images.Reports.Summarize(t.Context(), "app", d)[0]; summary.Newest(report.KindVEX) == nil {
+		if summary := summaryOf(f, report.Selection{Repo: "app", Image: d}); summary.Newest(report.KindVEX) == nil {
 			t.Error("the summary has no VEX document after many reports were attached, want it still included")
 		}
 		if found, _ := findAll(f, "text=openssl"); found.Searched.OmittedReports != 2 {

@@ -25,12 +25,13 @@ func TestPartlyScannedIndexIsNotSummarizedAsScanned(t *testing.T) {
 			Subject: arm.Digest,
 		})
 
-		summaries := node.Images.Reports.Summarize(t.Context(), "app", index.Digest)
-		if whole := report.Combine(summaries); len(whole.Findings) != 1 || whole.Scanned {
+		selected := report.Selection{Repo: "app", Image: index.Digest}
+		if whole := summaryOf(f, selected); len(whole.Findings) != 1 || whole.Scanned {
 			t.Errorf("the summary of a partly scanned index = %+v, want one finding and Scanned = false", whole)
 		}
 		for platform, want := range map[digest.Digest]bool{amd.Digest: false, arm.Digest: true} {
-			if scanned := report.ForPlatform(summaries, platform).Scanned; scanned != want {
+			selected.Platform = platform
+			if scanned := summaryOf(f, selected).Scanned; scanned != want {
 				t.Errorf("the platform %s is scanned = %t, want %t", platform, scanned, want)
 			}
 		}
@@ -38,7 +39,10 @@ func TestPartlyScannedIndexIsNotSummarizedAsScanned(t *testing.T) {
 		info, err := node.State.StatManifest("app", scan)
 		f.Must(info, err)
 		manifest := node.Images.Inspector.ForDisplay(t.Context(), "app").Manifest(scan, inspect.MaxListed)
-		if artifact := node.Images.Reports.ReadArtifact(t.Context(), "app", info, manifest); len(artifact.Documents) != 1 {
+		artifact, done := node.Images.Reports.ReadArtifact(t.Context(), "app", info, manifest)
+		defer done()
+
+		if len(artifact.Documents) != 1 {
 			t.Errorf("the scan's artifact is %+v, want one document", artifact)
 		}
 	})

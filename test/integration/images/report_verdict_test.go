@@ -65,7 +65,7 @@ func TestVerdictIsCleanOnlyAfterARecentCompleteScan(t *testing.T) {
 			d := f.PushArtifact("app", apitest.Runnable(""))
 			attachAll(f, d, c.uploads...)
 
-			verdict, caveats := report.Combine(f.Nodes[0].Images.Reports.Summarize(t.Context(), "app", d)).Verdict()
+			verdict, caveats := summaryOf(f, report.Selection{Repo: "app", Image: d}).Verdict()
 			if got := fmt.Sprintf("%s %s", verdict, caveats); got != c.want {
 				t.Errorf("case %d: the verdict and its caveats = %q, want %q", i, got, c.want)
 			}
