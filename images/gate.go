@@ -57,7 +57,7 @@ type Gate struct {
 	proposeContent propose.ContentFunc
 	upstreams      atomic.Pointer[Mirrors]
 	storing        atomic.Int64 // the total size in bytes of the manifests being proposed, for the free space check
-	// inspections is so large that a client waits only for its own inspections.
+	// inspections limits the inspections of each client, and those of all clients to what the node's memory allows.
 	inspections limits.Pool
 	// largeImages lets one check of an image's layers at a time exceed ordinaryImageManifests.
 	largeImages limits.Pool

@@ -9,6 +9,7 @@ import (
 	"pier/images/inspect"
 	"pier/images/propose"
 	"pier/images/report"
+	"pier/internal/limits"
 	"pier/internal/oci"
 )
 
@@ -126,13 +127,12 @@ func (g *Gate) inspect(ctx context.Context, caller propose.Caller, cmd fsm.Comma
 		return err
 	}
 
-	turn, err := g.inspections.Acquire(ctx, caller.Source, 1, nil)
+	ctx, turn, err := g.awaitInspection(ctx, caller)
 	if err != nil {
 		return err
 	}
 	defer caller.EndTurn(turn)
 
-	ctx = report.WithClient(ctx, caller.Source)
 	if rename, ok := cmd.(fsm.RenameRepository); ok {
 		return g.inspectRename(ctx, caller, rename)
 	}
@@ -152,6 +152,24 @@ func (g *Gate) inspect(ctx context.Context, caller propose.Caller, cmd fsm.Comma
 		}
 	}
 	return nil
+}
+
+// awaitInspection waits for the caller's turn to inspect images, and returns the context for reading their reports. An
+// inspection that holds little memory gives up its turn while it queues for large reports, so that others can pass it.
+func (g *Gate) awaitInspection(ctx context.Context, caller propose.Caller) (context.Context, *limits.Permit, error) {
+	const littleMemory = 512 << 10
+
+	turn, err := g.inspections.Acquire(ctx, caller.Source, 1, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	stepAside := func(held int64) {
+		if held <= littleMemory {
+			turn.Release()
+		}
+	}
+	return report.WithClient(ctx, report.Client{Name: caller.Source, StepAside: stepAside}), turn, nil
 }
 
 func (g *Gate) inspectRename(ctx context.Context, caller propose.Caller, cmd fsm.RenameRepository) error {

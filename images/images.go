@@ -31,6 +31,10 @@ const (
 	// to forty times its size in memory.
 	maxParsingBytes = 8 << 20
 
+	// memoryPerCheck is how many bytes a node needs for each concurrent check of an image's signatures, scans or
+	// layers, which can hold a few MiB.
+	memoryPerCheck = 16 << 20
+
 	// changeCost is the minimum number of bytes that a change reserves in the shared.changes pool. It limits each
 	// client to 32 changes in the Raft queue, so that one client can't delay the others for long.
 	changeCost = 128 << 10
@@ -52,7 +56,7 @@ type Config struct {
 	// Hour is the length of a cluster hour, and defaults to an hour. Tests shorten it so that leases expire sooner. The
 	// intervals for sweeps and for recording pulls shrink in proportion.
 	Hour time.Duration
-	// Resources decides how much memory the reading of reports may take.
+	// Resources decides how much memory reading reports and inspecting images may take.
 	Resources limits.Resources
 	// Outcomes receives the results of the background work. It may be nil.
 	Outcomes *outcome.Tracker
@@ -130,6 +134,7 @@ func New(cfg Config) *Images {
 	parsing := &limits.Pool{Size: maxParsingBytes, Queue: maxWaiting, Wait: limits.QueueWait}
 	manifests := &Manifests{shared: common, parsing: parsing, fetch: cfg.FetchManifest}
 
+	checks := max(cfg.Resources.Part(memoryPerCheck, maxWaiting), 2*inspectionsPerClient)
 	manifests.signatures = &Signatures{
 		shared:        common,
 		manifests:     manifests,
@@ -137,14 +142,14 @@ func New(cfg Config) *Images {
 		documents:     cache.New[documentKey, bool](limits.CacheSize(maxRemembered)),
 		formats:       cache.New[digest.Digest, inspect.Format](limits.CacheSize(maxRemembered)),
 		signedIndexes: cache.New[signedPlatform, digest.Digest](limits.CacheSize(maxRemembered)),
-		reading:       limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
+		reading:       limits.Pool{Size: checks, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
 		decoding:      limits.Pool{Size: maxParsingBytes / 2, Queue: maxWaiting, Wait: limits.QueueWait},
 	}
 	common.gate = &Gate{
 		shared:         common,
 		signatures:     manifests.signatures,
 		proposeContent: proposeContent,
-		inspections:    limits.Pool{Size: maxWaiting, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
+		inspections:    limits.Pool{Size: checks, Share: inspectionsPerClient, Queue: maxWaiting, Wait: limits.QueueWait},
 		largeImages:    limits.Pool{Size: 1, Queue: maxWaiting, Wait: limits.QueueWait},
 		quotaRefusals:  cache.New[oci.Repo, quotaRefusal](maxQuotaRefusals),
 	}

@@ -114,7 +114,7 @@ func (m *Manifests) Put(
 	}
 
 	if parsed.Subject != "" || slices.ContainsFunc(cmd.Tags, inspect.IsAttachmentTag) {
-		ctx = report.WithClient(ctx, caller.Source) // The push of an attachment may read reports.
+		ctx = report.WithClient(ctx, report.Client{Name: caller.Source}) // The push of an attachment may read reports.
 	}
 
 	cmd.MediaType = parsed.MediaType

@@ -55,6 +55,13 @@ func (s *Scans) newFindings(
 		return nil, IgnoreUnknown(err)
 	}
 
+	// A comparison inspects all attachments of the image, as a gate does.
+	ctx, turn, err := s.gate.awaitInspection(ctx, caller)
+	if err != nil {
+		return nil, err
+	}
+	defer caller.EndTurn(turn)
+
 	comparison, err := s.reports.Compare(ctx, cmd.Repo, arrival)
 	if err != nil {
 		return nil, documentUnavailable(err)
@@ -115,17 +122,15 @@ func arrivalOf(caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed) (r
 		return report.Arrival{}, false // Pages and gates report the attachment as unreadable.
 	}
 
-	arrival := report.Arrival{Manifest: manifest, By: caller.Name}
 	if parsed.Subject == "" {
-		arrival.Attachment = inspect.DescribeTagged(cmd.Tags[tagged], cmd.Digest)
-		return arrival, true
+		return report.NewArrival(inspect.DescribeTagged(cmd.Tags[tagged], cmd.Digest), manifest, caller.Name), true
 	}
 
-	arrival.Attachment = inspect.DescribeReferrer(oci.Descriptor{
+	referrer := inspect.DescribeReferrer(oci.Descriptor{
 		MediaType: parsed.MediaType, Digest: cmd.Digest, ArtifactType: parsed.ArtifactType, Annotations: manifest.Annotations,
 	})
-	arrival.Subject = parsed.Subject
-	return arrival, true
+	referrer.Subject = parsed.Subject
+	return report.NewArrival(referrer, manifest, caller.Name), true
 }
 
 // holdersOf returns the images that are or contain a manifest, and that have a tag or are in use. Those with a tag

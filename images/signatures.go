@@ -53,7 +53,7 @@ type Signatures struct {
 	signedIndexes cache.LRU[signedPlatform, digest.Digest]
 	// decoding limits the memory for manifests. It is separate from the pool of pushes, so that checks can't delay those.
 	decoding limits.Pool
-	// reading is so large that a client waits only for its own checks.
+	// reading limits the uncached checks of each client, and those of all clients to what the node's memory allows.
 	reading limits.Pool
 }
 
@@ -276,16 +276,16 @@ func (c *check) readManifest(ctx context.Context, d digest.Digest) (inspect.Mani
 		return inspect.Manifest{}, "", err
 	}
 
-	body, err := c.manifests.Read(ctx, c.caller, c.repo, d)
-	if err != nil {
-		return inspect.Manifest{}, "", err
-	}
-
 	permit, err := c.decoding.Acquire(ctx, c.caller.Source, info.Size, nil)
 	if err != nil {
 		return inspect.Manifest{}, "", err
 	}
 	defer permit.Release()
+
+	body, err := c.manifests.Read(ctx, c.caller, c.repo, d)
+	if err != nil {
+		return inspect.Manifest{}, "", err
+	}
 
 	manifest, err := inspect.DecodeManifest(body)
 	return manifest, info.MediaType, err

@@ -82,6 +82,7 @@ type Admin struct {
 
 	auditor     auditor
 	revocations revocations
+	readMemory  *limits.Pool
 }
 
 // New returns the admin API of a node. It starts no goroutines.
@@ -94,6 +95,7 @@ func New(
 	m *mirror.Mirror,
 	control *httpguard.Control,
 	cluster Cluster,
+	resources limits.Resources,
 ) *Admin {
 	guard := accessGuard{
 		state:    state,
@@ -146,6 +148,7 @@ func New(
 
 		auditor:     auditor{own: o.Audit, log: all.Log},
 		revocations: revocations{cluster},
+		readMemory:  newReadMemory(resources),
 	}
 
 	a.routes = slices.Concat(

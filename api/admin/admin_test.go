@@ -8,6 +8,7 @@ import (
 
 	"pier/api/access/httpguard"
 	"pier/images"
+	"pier/internal/limits"
 )
 
 // Each Call in the source of package client has exactly one handler.
@@ -49,5 +50,6 @@ func TestEachCallHasAHandler(t *testing.T) {
 // newUnconnected returns an Admin without a node behind it, which is enough to list its routes.
 func newUnconnected() *Admin {
 	all := images.New(images.Config{})
-	return New(httpguard.Node{}, Options{}, nil, nil, all, nil, &httpguard.Control{}, struct{ Cluster }{})
+	cluster := struct{ Cluster }{}
+	return New(httpguard.Node{}, Options{}, nil, nil, all, nil, &httpguard.Control{}, cluster, limits.Resources{})
 }

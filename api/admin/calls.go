@@ -17,7 +17,6 @@ import (
 	"pier/api/request"
 	"pier/cluster"
 	"pier/images/propose"
-	"pier/images/report"
 	"pier/internal/jsonlimit"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -174,7 +173,14 @@ func (e *endpoint) receive(a *Admin, r *http.Request, s *httpguard.Session) (any
 		return nil, invalidf("this call has no query; put its fields into the body")
 	}
 
-	return e.perform(r.Context(), a, s, call)
+	reserved, err := a.reserveForRead(r.Context(), s, call)
+	if err != nil {
+		return nil, err
+	}
+	defer reserved.Release()
+
+	ctx := withReportClient(r.Context(), s, slot, reserved)
+	return e.perform(ctx, a, s, call)
 }
 
 // perform runs an authorized call. It records the call's target for the audit log, waits until the local state is
@@ -192,7 +198,6 @@ func (e *endpoint) perform(ctx context.Context, a *Admin, s *httpguard.Session, 
 		}
 	}
 
-	ctx = report.WithClient(ctx, s.Request.Source)
 	response, err := a.auditor.audited(ctx, s, call, e.handle)
 	if err != nil {
 		return response, err

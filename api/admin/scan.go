@@ -189,9 +189,7 @@ func (f Finder) countScan(
 		return client.ScanFindings{}, err
 	}
 
-	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), countTimeout)
-	defer cancel()
-
+	ctx = inspect.WithBudget(ctx)
 	repo := oci.Repo(in.Repository)
 	trust := f.images.Scans.TrustOf(s.Who(), repo, strings.Fields(in.Trust))
 
@@ -219,6 +217,9 @@ func (f Finder) countScan(
 }
 
 func (f Finder) scanCounts(ctx context.Context, scan report.Scan, trust *report.Trust) (*client.ScanCounts, error) {
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+
 	summary, done, err := f.images.Reports.SummarizeScan(ctx, scan, trust)
 	if err != nil {
 		return nil, err

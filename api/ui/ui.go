@@ -31,7 +31,7 @@ const (
 
 	// maxWaiting is how many requests may queue for a render slot or a scan, and maxWait is how long each one waits.
 	maxWaiting = 2048
-	maxWait    = 10 * time.Second
+	maxWait    = limits.QueueWait
 
 	// detailTimeout is how long a page waits for image configurations from other nodes before it omits them.
 	detailTimeout = 2 * time.Second
@@ -234,7 +234,8 @@ func (p *UI) render(w http.ResponseWriter, r *http.Request, s *httpguard.Session
 		}
 	}
 
-	body, err := show(r.WithContext(report.WithClient(r.Context(), s.Request.Source)), s)
+	ctx := report.WithClient(r.Context(), report.Client{Name: s.Request.Source})
+	body, err := show(r.WithContext(ctx), s)
 	if err != nil {
 		return html.Page{}, err
 	}

@@ -49,7 +49,7 @@ func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest, limit int64) (in
 	if info.Size > limit {
 		return 0, ErrUnreadable
 	}
-	if info.Size > MaxDecoded {
+	if info.Size > MaxListed {
 		r.decodingLarge.Lock()
 		defer r.decodingLarge.Unlock()
 	}

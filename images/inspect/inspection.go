@@ -57,6 +57,7 @@ type budget struct {
 	request                  context.Context
 	deadline                 time.Time // of the page, if any
 	manifestBytes, blobBytes int64
+	configBytes              int64 // the real size of the configurations among those blobs
 
 	// What the previous refund has left stays charged, so that cheap steps can't pay for costly ones.
 	settledManifestBytes, settledBlobBytes int64
@@ -119,6 +120,12 @@ func (b *budget) Err() error {
 
 // Request returns the context of the request, without the deadlines that were set after WithBudget.
 func (b *budget) Request() context.Context { return b.request }
+
+// Held estimates how many bytes of memory the manifests and configurations take that have been read so far.
+func (b *budget) Held() int64 {
+	const memoryPerByte = 10
+	return memoryPerByte * (b.manifestBytes + b.configBytes)
+}
 
 // check compares the charged bytes with the limit that applies now.
 func (b *budget) check(charged, limit, lateLimit int64) error {
@@ -215,6 +222,11 @@ func (in *Inspection) Has(d digest.Digest) bool {
 // Manifest decodes a stored manifest. It returns the errors of Stat and of fsm.State.ManifestBody. If the manifest
 // doesn't decode, or is larger than limit bytes, it returns ErrUnreadable together with the manifest's digest.
 func (in *Inspection) Manifest(d digest.Digest, limit int64) (Manifest, error) {
+	if info, err := in.Stat(d); err == nil && info.Size > MaxListed && info.Size <= limit {
+		in.reader.decodingLarge.Lock()
+		defer in.reader.decodingLarge.Unlock()
+	}
+
 	body, err := in.body(d, limit)
 	if err != nil {
 		return Manifest{}, err

@@ -33,7 +33,8 @@ type Reader struct {
 	files cache.LRU[digest.Digest, bool]
 	// buildCaches holds the results of buildCacheSize.
 	buildCaches cache.LRU[digest.Digest, measuredCache]
-	// decodingLarge lets buildCacheSize decode only one manifest of more than MaxDecoded bytes at a time.
+	// decodingLarge lets only one manifest of more than MaxListed bytes be decoded at a time, which can take ten times
+	// its size in memory.
 	decodingLarge sync.Mutex
 	// sboms caches Inspection.attestsSBOM and AnnouncesSBOM, because a platform can have thousands of builds without an
 	// SBOM.
@@ -76,6 +77,8 @@ func (in *Inspection) readBlob(ctx context.Context, d digest.Digest, limit int64
 	if err != nil {
 		return nil, err
 	}
+
+	in.configBytes += blob.Size
 	return readAndClose(content, limit)
 }
 

@@ -61,15 +61,23 @@ func (b *Budget) await(ctx context.Context, client string, need int64) (*limits.
 	return b.Ordinary.Acquire(ctx, client, need, nil)
 }
 
-type clientKey struct{}
-
-// WithClient returns a context under which a Reader's turns count against the share of the named client. The node's
-// background work has no name, and counts as one client.
-func WithClient(ctx context.Context, name string) context.Context {
-	return context.WithValue(ctx, clientKey{}, name)
+// Client is whom a Reader works for. The zero value stands for the node's background work.
+type Client struct {
+	// Name selects the share of the Budget that the turns count against.
+	Name string
+	// StepAside, unless it is nil, is called before each wait for a large turn, with the bytes that the request's
+	// inspection holds. The request can then give back what it doesn't need meanwhile, so that others can pass it.
+	StepAside func(held int64)
 }
 
-func clientOf(ctx context.Context) string {
-	name, _ := ctx.Value(clientKey{}).(string)
-	return name
+type clientKey struct{}
+
+// WithClient returns a context under which a Reader works for the client.
+func WithClient(ctx context.Context, client Client) context.Context {
+	return context.WithValue(ctx, clientKey{}, client)
+}
+
+func clientOf(ctx context.Context) Client {
+	client, _ := ctx.Value(clientKey{}).(Client)
+	return client
 }

@@ -21,18 +21,23 @@ const compareTimeout = 10 * time.Second
 // Arrival is a manifest that is about to become an attachment.
 type Arrival struct {
 	inspect.Attachment
-	Manifest inspect.Manifest
-	By       string
+	manifest inspect.Manifest
+	by       string
+}
+
+// NewArrival describes a manifest that the named account is pushing.
+func NewArrival(as inspect.Attachment, manifest inspect.Manifest, by string) Arrival {
+	return Arrival{Attachment: as, manifest: essentialsOf(manifest), by: by}
 }
 
 // scanLayers returns the attachment with only those layers that could be vulnerability scans.
 func (a Arrival) scanLayers() attachment {
-	info := fsm.ManifestInfo{Digest: a.Digest, By: a.By, Created: time.Now()}
-	scans := attachment{Attachment: a.Attachment, info: info, manifest: a.Manifest}
+	info := fsm.ManifestInfo{Digest: a.Digest, By: a.by, Created: time.Now()}
+	scans := attachment{Attachment: a.Attachment, info: info, manifest: a.manifest}
 
 	isSBOM := func(layer oci.Descriptor) bool { return a.Kind != "Report" && scans.declares(layer, "spdx", "syft") }
 	isOther := func(layer oci.Descriptor) bool { return !scans.mayBeReport(layer) || isSBOM(layer) }
-	scans.manifest.Layers = slices.DeleteFunc(slices.Clone(a.Manifest.Layers), isOther)
+	scans.manifest.Layers = slices.DeleteFunc(slices.Clone(a.manifest.Layers), isOther)
 	return scans
 }
 

@@ -19,6 +19,12 @@ import (
 // maxDocuments limits how many documents count for one manifest. Replaced documents cost only the inspection's budget.
 const maxDocuments = 50
 
+// With these annotations, cosign 2 and BuildKit declare what a layer attests.
+const (
+	cosignPredicate   = "predicateType"
+	buildKitPredicate = "in-toto.io/predicate-type"
+)
+
 // These keywords are looked for in media types, artifact types and predicate types. Those in reportTypes promise
 // packages or vulnerabilities, whereas an envelope may hold anything. The actual format is detected from the content.
 var (
@@ -49,10 +55,10 @@ type attachment struct {
 	rank int
 }
 
-// predicateOf returns what a layer is declared to attest, or "". The annotations are those of cosign 2 and BuildKit.
+// predicateOf returns what a layer is declared to attest, or "".
 func (a attachment) predicateOf(layer oci.Descriptor) string {
 	predicate, _, _ := strings.Cut(a.Declared, " ")
-	return cmp.Or(predicate, layer.Annotations["predicateType"], layer.Annotations["in-toto.io/predicate-type"])
+	return cmp.Or(predicate, layer.Annotations[cosignPredicate], layer.Annotations[buildKitPredicate])
 }
 
 // declares reports whether any of the types of a layer and its attachment contains one of the keywords.
@@ -162,7 +168,10 @@ func (s *subject) selectCandidates() []candidate {
 			continue
 		}
 
+		a.manifest = essentialsOf(a.manifest)
 		s.addCandidates(a)
+
+		a.manifest = inspect.Manifest{}
 		selected = append(selected, a)
 	}
 
@@ -178,6 +187,42 @@ func (s *subject) selectCandidates() []candidate {
 		}
 	}
 	return ordered
+}
+
+// essentialsOf returns those parts of a manifest that this package reads. Other annotations can take megabytes, which
+// would stay in memory during the wait for a turn.
+func essentialsOf(manifest inspect.Manifest) inspect.Manifest {
+	essentials := inspect.Manifest{
+		Subject: oci.Descriptor{Digest: manifest.Subject.Digest},
+		Annotations: only(manifest.Annotations,
+			v1.AnnotationCreated, model.AnnotationScanRole, model.AnnotationScanTool, model.AnnotationScanError),
+	}
+
+	for _, layer := range manifest.Layers {
+		essentials.Layers = append(essentials.Layers, oci.Descriptor{
+			MediaType:   layer.MediaType,
+			Digest:      layer.Digest,
+			Annotations: only(layer.Annotations, cosignPredicate, buildKitPredicate),
+		})
+	}
+	return essentials
+}
+
+// only returns the annotations with the given names, or nil if there are none.
+func only(annotations map[string]string, names ...string) map[string]string {
+	var kept map[string]string
+	for _, name := range names {
+		value, ok := annotations[name]
+		if !ok {
+			continue
+		}
+
+		if kept == nil {
+			kept = make(map[string]string)
+		}
+		kept[name] = value
+	}
+	return kept
 }
 
 // counted returns how much of maxDocuments has been used.

@@ -64,7 +64,7 @@ type reading struct {
 	inspection *inspect.Inspection
 	repo       oci.Repo
 
-	client string
+	client Client
 	// request ends the waits for blobs and for ordinary turns, and largeWait those for large turns.
 	request, largeWait context.Context
 	// patience is how much longer the call may wait for blobs.
@@ -101,9 +101,12 @@ func (r *reading) awaitTurn(need int64) (*limits.Permit, error) {
 	ctx := r.request
 	if r.budget.isLarge(need) {
 		ctx = r.largeWait
+		if r.client.StepAside != nil {
+			r.client.StepAside(r.inspection.Held())
+		}
 	}
 
-	turn, err := r.budget.await(ctx, r.client, need)
+	turn, err := r.budget.await(ctx, r.client.Name, need)
 	if err != nil {
 		return nil, pending(err)
 	}

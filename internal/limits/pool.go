@@ -231,7 +231,7 @@ const (
 
 // ReleaseAndRest returns the permit's units to the pool, but keeps counting them against the caller's share for three
 // times as long as they were held, up to three seconds. However costly its requests are, the caller therefore uses its
-// share for about a quarter of the time. Call it once, instead of Release, and only for a permit without a Holder.
+// share for about a quarter of the time. It does nothing after Release. Use it only for a permit without a Holder.
 func (p *Permit) ReleaseAndRest() {
 	if p == nil {
 		return
@@ -247,6 +247,10 @@ func (p *Permit) ReleaseAndRest() {
 	pool := p.pool
 	pool.mu.Lock()
 	defer pool.mu.Unlock()
+
+	if p.index < 0 {
+		return
+	}
 
 	p.caller.held += p.units
 	p.caller.permits++

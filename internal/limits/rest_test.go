@@ -33,3 +33,17 @@ func TestReleaseAndRestDelaysOnlyItsOwnCaller(t *testing.T) {
 		}
 	})
 }
+
+func TestReleasedPermitCausesNoRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool := Pool{Size: 1}
+		permit, _ := pool.Acquire(t.Context(), "caller", 1, nil)
+		time.Sleep(time.Second)
+
+		permit.Release()
+		permit.ReleaseAndRest()
+		if _, err := pool.Acquire(t.Context(), "caller", 1, nil); err != nil || pool.Usage().Used != 1 {
+			t.Errorf("the next Acquire = %v with the usage %+v, want one unit at once", err, pool.Usage())
+		}
+	})
+}

@@ -12,12 +12,14 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"pier/api"
 	"pier/api/client"
 	"pier/images/inspect"
 	"pier/images/report"
@@ -37,6 +39,8 @@ type meter struct {
 	manifestBytes atomic.Int64
 	// While isSlow is set, verifying a large blob takes a minute.
 	isSlow atomic.Bool
+	// slowed counts those verifications.
+	slowed atomic.Int64
 }
 
 // cloneableHash is what crypto/tls needs of a hash function.
@@ -56,6 +60,7 @@ func (h meteredHash) Write(data []byte) (int, error) {
 		h.meter.manifestBytes.Add(int64(len(data)))
 	}
 	if len(data) >= 1<<20 && h.meter.isSlow.Load() {
+		h.meter.slowed.Add(1)
 		time.Sleep(time.Minute)
 	}
 	return h.cloneableHash.Write(data)
@@ -128,7 +133,7 @@ func hostileImages() []image.Hostile {
 	all := []image.Hostile{
 		{Width: 32, Depth: 1, Repeats: 65},
 		{Width: 40, Depth: 1, Repeats: 1, Padding: 200_000},
-		{Width: 1, Depth: 40, Repeats: 50},
+		{Width: 1, Depth: inspect.MaxDepth, Repeats: 50},
 		{Width: 1, Depth: 1, Repeats: 100, Parents: 3, Attachments: 3},
 		{Width: 1, Depth: 1, Repeats: 1, Padding: 200_000, Parents: 8, Attachments: 2},
 	}
@@ -202,6 +207,7 @@ func TestRequestsForHostileImagesStayWithinTheReadBudget(t *testing.T) {
 
 		checkSlowInspectionsBlockNoPush(c, admin, &m)
 		checkCanceledRequestReadsNothing(t, &m)
+		checkSignatureChecksFollowTheMemory(t, &m)
 	})
 }
 
@@ -232,6 +238,41 @@ func checkCanceledRequestReadsNothing(t *testing.T, m *meter) {
 	})
 	if manifestBytes > 0 {
 		t.Errorf("after the client hung up, %d bytes of manifests were read, want none", manifestBytes)
+	}
+}
+
+// checkSignatureChecksFollowTheMemory checks that a small node doesn't read large signatures for all clients at once.
+func checkSignatureChecksFollowTheMemory(t *testing.T, m *meter) {
+	f := apitest.WithPages(t, 1, func(c *api.Config) { c.Resources.Memory = 128 << 20 })
+	platform := f.PushPlatform("app", "amd64")
+	f.PushFile("app", apitest.File{
+		Type: "application/vnd.dev.sigstore.bundle.v0.3+json", Content: make([]byte, 1<<20), Subject: platform.Digest,
+	})
+
+	f.User("root")
+	f.AddSigner("release")
+	policy := client.Policy{Pattern: "app", Signers: []string{"release"}}
+	f.Want(f.Admin(client.SetPolicy.Path, policy), http.StatusOK, "")
+
+	var logins []string
+	for _, name := range []string{"first", "second", "third"} {
+		f.User(name, "pull:app")
+		logins = append(logins, f.As(name))
+	}
+
+	var pulls sync.WaitGroup
+	defer pulls.Wait()
+	m.slowed.Store(0)
+	m.isSlow.Store(true)
+	defer m.isSlow.Store(false)
+
+	for _, login := range slices.Repeat(logins, 4) {
+		pulls.Go(func() { f.Do("GET", "/v2/app/manifests/"+platform.Digest.String(), nil, login) })
+	}
+
+	time.Sleep(10 * time.Second)
+	if reading := m.slowed.Load(); reading != 8 {
+		t.Errorf("%d of 12 pulls are reading the signature at once, want 8", reading)
 	}
 }
 

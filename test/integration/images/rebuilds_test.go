@@ -68,7 +68,7 @@ func (f signing) attachSBOM(subject digest.Digest, serial int) digest.Digest {
 func (f signing) wantClean(d digest.Digest) {
 	f.Helper()
 
-	summary := summaryOf(f, report.Selection{Repo: "prod/app", Image: d})
+	summary := summaryOf(f.Fixture, report.Selection{Repo: "prod/app", Image: d})
 	if verdict, caveats := summary.Verdict(); !summary.IsClean() {
 		f.Errorf("the image %s is %s %v, want clean", d, verdict, caveats)
 	}

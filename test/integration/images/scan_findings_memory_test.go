@@ -3,6 +3,7 @@ package images_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -52,8 +53,8 @@ func (r registry) reportPush(subject v1.Descriptor) func(context.Context, propos
 	}
 }
 
-// Each comparison holds all findings of an image, so a few at once could exhaust a node's memory.
-func TestOneClientComparesOnlyOneReportAtATime(t *testing.T) {
+// Each comparison inspects all attachments of an image, so one client's flood of reports could keep a node busy.
+func TestOneClientComparesOnlyFourReportsAtATime(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		r.Propose(fsm.Finalize{To: fsm.Level})
 		subject := r.Describe("app", r.push("1"))
@@ -67,11 +68,37 @@ func TestOneClientComparesOnlyOneReportAtATime(t *testing.T) {
 		}
 
 		synctest.Wait()
-		if got := pausing.paused.Load(); got != 1 {
-			r.Errorf("%d of one client's 10 reports are being compared, want 1", got)
+		if got := pausing.paused.Load(); got != 4 {
+			r.Errorf("%d of one client's 10 reports are being compared, want 4", got)
 		}
 
 		r.reportPush(subject)(ctx, propose.Internal("another client"))
+		close(pausing.resume)
+		pushes.Wait()
+	})
+}
+
+func TestComparisonsOfAllClientsFollowTheMemory(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		r.Nodes[0].Config.Resources.Memory = 160 << 20
+		r.Nodes[0].Renew()
+		r.all = r.Nodes[0].Images
+
+		r.Propose(fsm.Finalize{To: fsm.Level})
+		subject := r.Describe("app", r.push("1"))
+		pausing := &pausingContext{Context: ctx, resume: make(chan struct{})}
+
+		var pushes sync.WaitGroup
+		for i := range 20 {
+			push := r.reportPush(subject)
+			pushes.Go(func() { push(pausing, propose.Internal(fmt.Sprint("client ", i))) })
+		}
+
+		synctest.Wait()
+		if got := pausing.paused.Load(); got != 10 {
+			r.Errorf("the reports of %d of 20 clients are being compared, want 10", got)
+		}
+
 		close(pausing.resume)
 		pushes.Wait()
 	})

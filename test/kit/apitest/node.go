@@ -139,6 +139,7 @@ func (n *Node) Renew() {
 		Log:           n.log,
 		RequestPulls:  admin.PullRequester(n.Config.Node),
 		FetchManifest: registry.ManifestFetcher(n.Config.Node),
+		Resources:     n.Config.Resources,
 		Logger:        n.Config.Logger,
 	})
 	n.renewMirror()
