@@ -20,6 +20,10 @@ type ImageBlobs struct {
 	// Partial lists the manifests, other than indexes, that were stored without a check of their layers, as in a
 	// pull-through cache. State.IsComplete tells whether their layers have arrived.
 	Partial []digest.Digest
+
+	// Entries counts the selected manifests, and all references to manifests below them. Levels is the length of the
+	// longest chain of those. A reference to absent content counts too, because it may stand for a manifest.
+	Entries, Levels int
 }
 
 // ImageQuery selects the manifests for State.ImageBlobs.
@@ -29,6 +33,8 @@ type ImageQuery struct {
 	WithTrash bool
 	// MaxBytes limits the total size of the manifests that are followed. Each manifest counts once.
 	MaxBytes int64
+	// MaxLevels is the number at which the counting of ImageBlobs.Levels stops.
+	MaxLevels int
 }
 
 // ImageBlobs returns the blobs of the selected manifests, and of the manifests that those list, to any depth. It skips
@@ -37,12 +43,21 @@ type ImageQuery struct {
 func (s *State) ImageBlobs(name oci.Repo, q ImageQuery) (ImageBlobs, error) {
 	return s.query(func(tx *bolt.Tx) (ImageBlobs, error) {
 		repo := findRepo(tx, name)
-		walk := blobWalk{tx: tx, places: []repoID{repo}, remaining: q.MaxBytes, seen: make(map[hash]bool)}
+		walk := blobWalk{
+			tx:        tx,
+			places:    []repoID{repo},
+			remaining: q.MaxBytes,
+			seen:      make(map[hash]bool),
+			isBlob:    make(map[hash]bool),
+			needs:     make(map[hash][]hash),
+		}
 		if q.WithTrash {
 			walk.places = append(walk.places, repo.trash())
 		}
 
+		var selected []hash
 		for _, d := range q.Manifests {
+			selected = append(selected, hashOf(d))
 			walk.enqueue(hashOf(d))
 		}
 
@@ -55,6 +70,8 @@ func (s *State) ImageBlobs(name oci.Repo, q ImageQuery) (ImageBlobs, error) {
 			}
 		}
 
+		walk.countEntries(selected)
+		walk.countLevels(selected, q.MaxLevels)
 		return walk.found, nil
 	})
 }
@@ -65,9 +82,46 @@ type blobWalk struct {
 	places    []repoID // the repository, and possibly its trash
 	remaining int64    // how many more bytes of manifests may be followed
 
-	queue []hash
-	seen  map[hash]bool
-	found ImageBlobs
+	queue  []hash
+	seen   map[hash]bool
+	isBlob map[hash]bool   // has the blobs that aren't manifests too
+	needs  map[hash][]hash // the references of each manifest
+	found  ImageBlobs
+}
+
+func (w *blobWalk) countEntries(selected []hash) {
+	count := func(references []hash) {
+		for _, h := range references {
+			if !w.isBlob[h] {
+				w.found.Entries++
+			}
+		}
+	}
+
+	count(selected)
+	for _, references := range w.needs {
+		count(references)
+	}
+}
+
+// countLevels descends one level at a time, because a manifest can be listed on several.
+func (w *blobWalk) countLevels(selected []hash, limit int) {
+	for references := selected; w.found.Levels < limit; w.found.Levels++ {
+		level := make(map[hash]bool)
+		for _, h := range references {
+			if !w.isBlob[h] {
+				level[h] = true
+			}
+		}
+		if len(level) == 0 {
+			return
+		}
+
+		references = nil
+		for h := range level {
+			references = append(references, w.needs[h]...)
+		}
+	}
 }
 
 func (w *blobWalk) enqueue(h hash) {
@@ -89,6 +143,7 @@ func (w *blobWalk) visitBlob(h hash) error {
 			return err
 		}
 
+		w.isBlob[h] = true
 		w.found.Blobs = append(w.found.Blobs, blob)
 		return nil
 	}
@@ -117,6 +172,8 @@ func (w *blobWalk) visitManifest(h hash) error {
 			w.found.Partial = append(w.found.Partial, h.digest())
 		}
 
+		delete(w.isBlob, h)
+		w.needs[h] = manifest.Needs
 		for _, needed := range manifest.Needs {
 			w.enqueue(needed)
 		}

@@ -34,14 +34,16 @@ const ordinaryImageManifests = 256 << 10
 
 // platformBlobs returns the blobs of the stored manifests that an index lists, also through nested indexes. It omits
 // the blobs in own, which the index lists itself. For any other manifest, it returns nil. It returns
-// fsm.ErrTooManyManifests for an index beyond maxImageManifests.
+// fsm.ErrTooManyManifests for an index beyond maxImageManifests, and the error of checkShape if isNew returns true.
 //
 // The state machine needn't check that these blobs were not replaced after the count. Their manifests keep them in the
 // state, and a manifest that is purged and pushed again has its replicas counted by that push.
 func (m *Manifests) platformBlobs(
-	ctx context.Context, caller propose.Caller, repo oci.Repo, parsed oci.Parsed, own []model.Blob,
+	ctx context.Context, caller propose.Caller, repo oci.Repo, parsed oci.Parsed, own []model.Blob, isNew func() bool,
 ) ([]model.Blob, error) {
-	if !inspect.IsIndex(parsed.MediaType) {
+	// A foreign layer, or a digest in a manifest of an unknown type, may name a manifest too.
+	isIndex := inspect.IsIndex(parsed.MediaType)
+	if !isIndex && len(parsed.Needs) == len(parsed.Blobs) {
 		return nil, nil
 	}
 
@@ -51,10 +53,17 @@ func (m *Manifests) platformBlobs(
 	}
 	defer caller.EndTurn(turn)
 
-	query := fsm.ImageQuery{Manifests: parsed.Needs}
+	query := fsm.ImageQuery{Manifests: parsed.Needs, MaxLevels: inspect.MaxDepth + 1}
 	found, err := m.gate.imageBlobs(ctx, caller, repo, query)
 	if err != nil {
 		return nil, err
+	}
+
+	if err := checkShape(found); err != nil && isNew() {
+		return nil, err
+	}
+	if !isIndex {
+		return nil, nil
 	}
 
 	// The layers that a partial platform lacks may have just been uploaded, so catch up and look again.
@@ -80,6 +89,19 @@ func (m *Manifests) platformBlobs(
 		isOwn[blob.Digest] = true
 	}
 	return slices.DeleteFunc(found.Blobs, func(blob model.Blob) bool { return isOwn[blob.Digest] }), nil
+}
+
+// checkShape returns a *RequestError if an export couldn't copy a manifest that has the given content below it.
+func checkShape(below fsm.ImageBlobs) error {
+	switch {
+	case below.Levels > inspect.MaxDepth:
+		return refuse(Invalid, "this image has more than %d levels of indexes, so Pier couldn't export it; "+
+			"list its manifests in fewer levels", inspect.MaxDepth)
+	case 1+below.Entries > inspect.MaxManifests:
+		return refuse(TooLarge, "this image has more than %d manifests, so Pier couldn't export it; split the index",
+			inspect.MaxManifests)
+	}
+	return nil
 }
 
 // checkPullable returns a *model.UnavailableError if no reachable node has one of the layers of a stored or deleted

@@ -89,7 +89,7 @@ func (m *Manifests) MaySetOrigin(ctx context.Context, caller propose.Caller, rep
 //   - Referenced content isn't in the repository, or no node holds it: *fsm.MissingError or *MissingLayersError.
 //   - A rule forbids the push: *UnsignedError, *ScanGateError, fsm.ErrConditionFailed, fsm.ErrTagImmutable,
 //     fsm.ErrMediaType, fsm.ErrQuota, or a *RequestError for Keep or Origin together with a tag, for an invalid
-//     Origin, for a forbidden attachment or for an index whose manifests are too large.
+//     Origin, for a forbidden attachment or for an index that is too large or too deeply nested.
 //   - A later retry may succeed: ErrNoMajority, *blobsync.TooFewReplicasError, disk.ErrNoSpace or
 //     blobsync.ErrNodesFull. After ErrBlobStranded, the retry must include the blobs.
 func (m *Manifests) Put(
@@ -263,6 +263,9 @@ func (m *Manifests) replicateAndStore(
 ) (fsm.PutManifestResult, error) {
 	const maxAttempts = 2
 
+	// Earlier versions have accepted images of any shape, which clients can still tag.
+	isNew := func() bool { return !m.inspector.Has(cmd.Repo, cmd.Digest) }
+
 	for attempt := 1; ; attempt++ {
 		found, err := m.references(ctx, caller, cmd.Repo, parsed)
 		if err != nil {
@@ -270,7 +273,7 @@ func (m *Manifests) replicateAndStore(
 		}
 		cmd.Counted = found.Index
 
-		ofPlatforms, err := m.platformBlobs(ctx, caller, cmd.Repo, parsed, found.Blobs)
+		ofPlatforms, err := m.platformBlobs(ctx, caller, cmd.Repo, parsed, found.Blobs, isNew)
 		isTooLarge := errors.Is(err, fsm.ErrTooManyManifests)
 		if isTooLarge && !isCopy {
 			return fsm.PutManifestResult{}, refuse(TooLarge, "the manifests of this index have more than %d MiB in total, "+

@@ -37,7 +37,7 @@ func newDirAndState(t *testing.T) (directory, *fsm.Machine) {
 	return dir, state
 }
 
-// A client may nest indexes as deeply as it likes. That must not stop a backup, or keep other images out of the layout.
+// Earlier versions accept indexes of any depth. Those must not stop a backup, or keep other images out of the layout.
 func TestDeeplyNestedIndexesDoNotStopABackup(t *testing.T) {
 	defer debug.SetMaxStack(debug.SetMaxStack(256 << 10)) // Unbounded recursion overflows this small stack.
 

@@ -17,9 +17,6 @@ import (
 	"pier/internal/oci"
 )
 
-// MaxDepth is how many levels of nested indexes Pier follows when it inspects or copies an image.
-const MaxDepth = 8
-
 const (
 	dockerConfigType = "application/vnd.docker.container.image.v1+json"
 	helmConfigType   = "application/vnd.cncf.helm.config.v1+json"

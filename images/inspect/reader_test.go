@@ -12,6 +12,7 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
+	"pier/test/kit/image"
 )
 
 func TestPlatformsAreFoundInSparseAndNestedIndexes(t *testing.T) {
@@ -56,7 +57,11 @@ func TestPlatformsAreFoundInSparseAndNestedIndexes(t *testing.T) {
 		nested := arm
 		for range inspect.MaxDepth + 1 {
 			expect(t, "platform names", display.PlatformNames(t.Context(), nested.Digest), []string{"linux/arm64"})
-			nested = f.PushIndex("app", "", nested)
+
+			// A push of the last level would be refused.
+			outer := image.Index{Manifests: []v1.Descriptor{nested}}.Build()
+			f.Propose(fsm.PutManifest{Repo: "app", Digest: outer.Digest, MediaType: outer.MediaType, Body: outer.Body})
+			nested = outer.Descriptor
 		}
 		expect(t, "platform names below MaxDepth", display.PlatformNames(t.Context(), nested.Digest), nil)
 	})

@@ -20,7 +20,7 @@ var (
 	// ErrTooManyManifests means that an image's graph of manifests is too large or too deeply nested to be copied.
 	ErrTooManyManifests = fmt.Errorf(
 		"the image has more than %d manifests and referrers, or more than %d levels of indexes",
-		maxManifests, inspect.MaxDepth)
+		inspect.MaxManifests, inspect.MaxDepth)
 )
 
 func wrongBytes(d digest.Digest) error {

@@ -14,9 +14,6 @@ import (
 	"pier/internal/oci"
 )
 
-// maxManifests bounds the number of manifests and referrers that belong to one image.
-const maxManifests = 20_000
-
 // errOtherBuild means that a referrer was left out, because it is the attestation of a build that isn't being copied.
 var errOtherBuild = errors.New("the attestation belongs to another build")
 
@@ -24,7 +21,7 @@ var errOtherBuild = errors.New("the attestation belongs to another build")
 // isn't safe for concurrent use, but the walks in one repository share their results.
 type walk struct {
 	*repository
-	visited  *atomic.Int64   // the number of manifests that count towards maxManifests
+	visited  *atomic.Int64   // the number of manifests that count towards inspect.MaxManifests
 	subjects []digest.Digest // queue of the manifests whose referrers have yet to be copied
 	done     chan struct{}   // closed when the walk has ended
 
@@ -35,7 +32,7 @@ type walk struct {
 // number of indexes above the manifest.
 func (w *walk) copyManifest(ctx context.Context, d digest.Digest, depth int) error {
 	visited := w.visited.Add(1)
-	if visited > maxManifests || depth > inspect.MaxDepth {
+	if visited > inspect.MaxManifests || depth > inspect.MaxDepth {
 		return ErrTooManyManifests
 	}
 
@@ -207,7 +204,7 @@ func (w *walk) copyReferrers(ctx context.Context) {
 			if isCopied {
 				copied = append(copied, referrer)
 			}
-			if w.visited.Load() > maxManifests {
+			if w.visited.Load() > inspect.MaxManifests {
 				return
 			}
 		}

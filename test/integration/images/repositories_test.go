@@ -31,7 +31,7 @@ func TestEveryPushedImageCanBeRestored(t *testing.T) {
 		top := r.PushIndex("app", "", manifests...)
 		manifests = append(manifests, top)
 		for range 2 * inspect.MaxDepth {
-			top = r.PushIndex("app", "", top, manifests[0])
+			top = storeUnchecked(r.Fixture, indexOver(top, manifests[0]))
 			manifests = append(manifests, top)
 		}
 
