@@ -47,6 +47,10 @@ var publishedLimits = map[string]map[string]string{
 		"maxNamespaceImages":   "| In-use lists of a team's robots | … with # tags",
 		"inspectionsPerClient": "| Checks of scans and signatures | # at a time for new tags, and # for pulls",
 	},
+	"images/inspect/limits.go": {
+		"MaxDepth":     "| Nested indexes | # levels",
+		"MaxManifests": "| Manifests in one image | #,",
+	},
 	"fsm/limits.go": {
 		"MaxTokens":               "| Personal tokens | # for each user",
 		"MaxAllowlistEntries":     "| Allowlist entries | # unexpired",
