@@ -19,7 +19,8 @@ import (
 
 const untaggedRepo = "deployed/app"
 
-// untaggedImages holds the digests of two images that the previous version has scheduled for removal.
+// untaggedImages holds the digests of an image that the previous version keeps, and of one that it has scheduled for
+// removal.
 type untaggedImages struct {
 	t                 *testing.T
 	robot             login
@@ -64,30 +65,20 @@ func (u untaggedImages) removalDates(n *process.Node) map[string]bool {
 	return isScheduled
 }
 
+// wantScheduled checks that a node will remove the deleted image, but not the replaced one.
 func (u untaggedImages) wantScheduled(n *process.Node) {
 	u.t.Helper()
 
-	if got := u.removalDates(n); !got[u.replaced] || !got[u.deleted] {
-		u.t.Errorf("%s has scheduled these removals: %v; want both untagged images", n.Name, got)
+	if got := u.removalDates(n); got[u.replaced] || !got[u.deleted] {
+		u.t.Errorf("%s has scheduled these removals: %v; want only the deleted image %s", n.Name, got, u.deleted)
 	}
-}
-
-// wantOldRules checks that the keep-untagged rule has no effect before the finalization, and can't be set.
-func (u untaggedImages) wantOldRules(n *process.Node) {
-	u.t.Helper()
-	u.wantScheduled(n)
-
-	_, err := runConfirmed(u.t, n, "", "policy set deployed/** --keep-untagged forever")
-	wantProblem(u.t, "set the rule before the finalization", err, "pier cluster finalize")
 }
 
 // wantKept checks that the replaced image survives an immediate garbage collection, unlike the deleted one.
 func (u untaggedImages) wantKept(nodes []*process.Node) {
 	u.t.Helper()
 
-	if got := u.removalDates(nodes[0]); got[u.replaced] || !got[u.deleted] {
-		u.t.Errorf("scheduled removals after the finalization: %v; want only the deleted image %s", got, u.deleted)
-	}
+	u.wantScheduled(nodes[0])
 	change(u.t, nodes[0], "", "storage gc --now "+untaggedRepo)
 
 	for _, n := range nodes {

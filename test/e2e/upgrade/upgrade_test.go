@@ -22,7 +22,7 @@ import (
 // `pier import` of both versions and go-containerregistry keep pushing. A node of each version takes a turn as the
 // leader. After each step, all nodes must have the same state. At the end, the cluster still exports all released
 // metrics, and every node serves every acknowledged image. Until the upgrade is finalized, the previous version
-// restores the backups of the current one. Afterwards, the images that it had scheduled for removal stay.
+// restores the backups of the current one.
 func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	previous, current := buildPrevious(t), buildCurrent(t)
 	events := &receiver{}
@@ -51,6 +51,7 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	r.useNamespace(previous)
 	r.useScanner(previous, vendor)
 	createLevel4Records(t, a)
+	createLevel5Records(t, a, robot)
 	wantEveryKind(t, a)
 	wantPreviousMetrics(t, append(nodes, previous.startWithWaitingUpload(t), previous.startWithoutQuorum(t)))
 
@@ -63,7 +64,7 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	r.step("upgrade the second node", func() { r.replace(b, current) })
 	r.step("upgrade the last node", func() { r.replace(c, current) })
 	wantPendingUpgrade(t, a)
-	untagged.wantOldRules(a)
+	untagged.wantScheduled(a)
 	r.step("use the features of the previous version", func() { usePreviousFeatures(t, a) })
 	r.step("change the replicas and restart a node", func() { r.useClusterSettings(current) })
 
@@ -81,7 +82,8 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 
 	for _, n := range nodes {
 		wantEveryKind(t, n)
-		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords, teamRecords, gateRecords, level4Records)
+		wantRecords(t, n, configuredRecords, lastingRecords, expiringRecords, teamRecords, gateRecords)
+		wantRecords(t, n, level4Records, level5Records)
 		wantNoAlarm(t, n)
 	}
 
@@ -99,7 +101,8 @@ func TestRollingUpgradeKeepsImagesAndEqualStates(t *testing.T) {
 	}
 
 	for _, p := range r.programs {
-		wantRecords(t, p.restore(t, backup), configuredRecords, lastingRecords, teamRecords, gateRecords, level4Records)
+		wantRecords(t, p.restore(t, backup),
+			configuredRecords, lastingRecords, teamRecords, gateRecords, level4Records, level5Records)
 	}
 	wantLockedOut(t, a, previous)
 }
