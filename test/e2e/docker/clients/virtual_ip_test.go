@@ -81,11 +81,12 @@ func TestVirtualIPFailsOver(t *testing.T) {
 		}
 	}
 
-	// Check that the last running node takes over the virtual IP address, although it can't accept pushes without a
-	// quorum.
+	// Check that the last running node takes over the virtual IP address on the operator's word, although it can't accept
+	// pushes without a quorum.
 	order := startingWith(holderWithRole(t, "leader"))
 	signal(t, nodes[order[0]], syscall.SIGKILL)
 	signal(t, nodes[order[1]], syscall.SIGKILL)
+	must(runOn(order[2], "pier", "cluster", "serve-stale"))
 	wait.Until(t, time.Minute, "the last node has the address", func() error { return checkHolder(t, order[2], true) })
 	must(attempt("/", nil, "", "docker", "pull", byIP+"/team/app:current"))
 }
