@@ -57,6 +57,8 @@ type report struct {
 	Stopping bool `json:",omitempty"`
 	// ServesStale is true if the node answers clients without a quorum.
 	ServesStale bool `json:",omitempty"`
+	// Leaderless is true if the node has known no leader for ElectionTimeout, and therefore refuses pushes and tags.
+	Leaderless bool `json:",omitempty"`
 
 	// Waits says what each drain, leave or removal running on the node is waiting for, keyed by the departing node. It is
 	// filled in only by the "figures" RPC.
@@ -145,6 +147,7 @@ func (n *node) ownReport() report {
 		Halted:         n.state.Halted() != nil,
 		Stopping:       n.stopping.Load(),
 		ServesStale:    n.ServesStale(),
+		Leaderless:     n.Leaderless() >= ElectionTimeout,
 	}
 
 	if err := n.rotator.Fault(); err != nil {
@@ -357,6 +360,7 @@ func (n *node) statusOf(ctx context.Context, member health.Member) health.NodeSt
 	status.Fit = r.Member || r.Stopping // A node of version 0.6.0 denies being a member while it is stopping.
 	status.Stopping = r.Stopping
 	status.ServesStale = r.ServesStale
+	status.Leaderless = r.Leaderless
 	status.Waits = r.Waits
 	status.Links = r.Links
 	status.SlowDisk = r.hasSlowDisk()

@@ -27,6 +27,7 @@ var conditions = map[string]func(*NodeStatus){
 	"drained":     func(n *NodeStatus) { n.Draining = true },
 	"departing":   func(n *NodeStatus) { n.Draining, n.Waits = true, map[model.NodeID]string{n.ID: "copies"} },
 	"stopping":    func(n *NodeStatus) { n.Stopping = true },
+	"leaderless":  func(n *NodeStatus) { n.Leaderless = true },
 	"starting":    func(n *NodeStatus) { n.Fit = false },
 	"catching-up": func(n *NodeStatus) { n.CatchingUp = true },
 

@@ -125,6 +125,9 @@ func (s Status) nodeProblems() []string {
 	affected := make(map[string]int)
 	for _, n := range s.Nodes {
 		problem := cmp.Or(n.fault(), n.lag(newest))
+		if problem == "" && s.Quorum && n.Leaderless {
+			problem = "has not found the leader, and refuses its clients"
+		}
 		if problem == "" && !s.Lagging && slices.Contains(s.Census.Unconfirmed, n.ID) {
 			problem = "has not confirmed its replicas yet"
 		}

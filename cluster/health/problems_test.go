@@ -52,6 +52,10 @@ func TestProblemsKeepAClusterFromBeingHealthy(t *testing.T) {
 		"a b c:missing":           "c has yet to fetch 1 blob",
 		"a b c:full,slow,missing": "c has a full disk",
 
+		// Without a quorum, it is no news that a node has no leader.
+		"a b c:leaderless": "c has not found the leader, and refuses its clients",
+		"a:leaderless b:leaderless c:leaderless no-quorum": "no majority of the voters answers",
+
 		// A node whose state has halted can judge only itself.
 		"a:halted b c no-quorum": "a can't apply a log entry, and only serves pulls; " + model.HaltedStateRunbook,
 

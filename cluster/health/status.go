@@ -80,6 +80,8 @@ type NodeStatus struct {
 	SlowDisk bool
 	// ServesStale is true if the member answers clients without a quorum.
 	ServesStale bool
+	// Leaderless is true if the member has been without a leader for longer than an election takes.
+	Leaderless bool
 	// NotVoting explains why a voter currently takes no part in elections. It is empty otherwise.
 	NotVoting string
 

@@ -296,7 +296,7 @@ func summarizeStatus(status client.Status) string {
 		members = append(members, member.Name+" "+member.State+" "+member.Role)
 	}
 
-	text := fmt.Sprintf("healthy=%t can_fail=%d pulls_can_fail=%d (%s)",
+	text := fmt.Sprintf("healthy=%t can_fail=%d layers_can_fail=%d (%s)",
 		status.Healthy, status.CanFail, status.LayersCanFail, strings.Join(members, ", "))
 	if len(status.Problems) > 0 {
 		text += fmt.Sprintf(" problems=%q", status.Problems)
