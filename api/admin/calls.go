@@ -46,6 +46,7 @@ type endpoint struct {
 	path     string
 	right    client.Right
 	read     bool
+	revokes  bool
 	maxBytes int64
 
 	decode func(data []byte) (client.Invocation, error)
@@ -54,7 +55,7 @@ type endpoint struct {
 
 // callRoute returns the route for a call that package client declares.
 func callRoute[In, Out any](call client.Call[In, Out], handle handler[In, Out]) route {
-	e := &endpoint{path: call.Path, right: call.Right, read: call.Read, maxBytes: call.MaxBytes}
+	e := &endpoint{path: call.Path, right: call.Right, read: call.Read, revokes: call.Revokes, maxBytes: call.MaxBytes}
 
 	e.decode = func(data []byte) (client.Invocation, error) {
 		var in In
@@ -94,7 +95,7 @@ func (e *endpoint) serve(a *Admin, w http.ResponseWriter, r *http.Request) error
 
 	ctx, revoked := propose.TrackRevocations(r.Context())
 	response, err := e.receive(a, r.WithContext(ctx), s)
-	if revoked.Any() {
+	if revoked.Any() || (e.revokes && findsNothing(err)) {
 		err = a.revocations.finish(r, s, err)
 	}
 
@@ -247,8 +248,8 @@ func CallFromPage[In, Out any](
 ) (Out, error) {
 	ctx, revoked := propose.TrackRevocations(r.Context())
 	response, err := a.callFromPage(info, r.WithContext(ctx), call.With(in))
-	if err == nil && revoked.Any() {
-		err = a.revocations.await(ctx, info)
+	if revoked.Any() {
+		err = cmp.Or(err, a.revocations.await(ctx, info))
 	}
 
 	out, _ := response.(Out) // The response is nil if the handler hasn't run.

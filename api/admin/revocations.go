@@ -1,12 +1,14 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
 	"strings"
 
 	"pier/api/access/httpguard"
+	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/request"
 	"pier/cluster"
@@ -34,12 +36,19 @@ func (rs revocations) finish(r *http.Request, s *httpguard.Session, failure erro
 		header.Set(model.HeaderRevocation, model.RevocationPending)
 		return failure
 	}
-	if failure != nil {
-		return failure
-	}
 
 	header.Set(model.HeaderRevocation, model.RevocationHolds)
-	return rs.await(r.Context(), s.Request)
+	return cmp.Or(failure, rs.await(r.Context(), s.Request))
+}
+
+// findsNothing reports whether a removal may have failed because an earlier one has succeeded.
+func findsNothing(failure error) bool {
+	if failure == nil {
+		return false
+	}
+
+	status := apierr.From(failure).Status
+	return status == http.StatusNotFound || status == http.StatusConflict
 }
 
 // await waits until all acknowledged changes hold on every node, and tells the user about the nodes that may be

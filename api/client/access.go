@@ -122,7 +122,7 @@ var (
 	AddGrant = Call[Grant, None]{Path: "/access/grant", Right: MayManage, Target: Grant.target}
 
 	// RevokeGrant removes a grant.
-	RevokeGrant = Call[Grant, None]{Path: "/access/revoke", Right: MayManage, Target: Grant.target}
+	RevokeGrant = Call[Grant, None]{Path: "/access/revoke", Revokes: true, Right: MayManage, Target: Grant.target}
 
 	// ExplainAccess reports whether a subject has a permission on a repository, and which grant gives it. Everyone
 	// may ask about themselves, owners about the repositories in their namespaces, and administrators about anything.

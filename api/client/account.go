@@ -88,8 +88,12 @@ var (
 	}
 
 	// RevokeToken revokes one of the caller's personal tokens.
-	RevokeToken = Call[NameRequest, None]{Path: "/account/token/revoke", Right: OwnAccount, Target: NameRequest.target}
+	RevokeToken = Call[NameRequest, None]{
+		Path: "/account/token/revoke", Revokes: true, Right: OwnAccount, Target: NameRequest.target,
+	}
 
 	// RevokeUserToken revokes any user's personal token.
-	RevokeUserToken = Call[UserTokenRequest, None]{Path: "/access/token/revoke", Target: UserTokenRequest.target}
+	RevokeUserToken = Call[UserTokenRequest, None]{
+		Path: "/access/token/revoke", Revokes: true, Target: UserTokenRequest.target,
+	}
 )

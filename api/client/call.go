@@ -117,6 +117,9 @@ type Call[In, Out any] struct {
 	Target func(In) string
 	// Audit says how a call that isn't a Read gets into the replicated audit log.
 	Audit Auditing
+	// Revokes marks a call that removes some access. If it finds nothing to remove, it waits for all nodes nevertheless,
+	// because it may repeat a call that was interrupted while it waited.
+	Revokes bool
 	// MaxBytes limits the size of the request's body. The default is 512 KiB.
 	MaxBytes int64
 }

@@ -169,10 +169,11 @@ var (
 	// Purge permanently removes an image, along with the blobs that no other image uses. The earlier images of its
 	// tags remain, and the response lists them.
 	Purge = Call[PurgeRequest, Collected]{
-		Path:   "/images/purge",
-		Right:  MayAdmin,
-		Repo:   PurgeRequest.repo,
-		Target: PurgeRequest.target,
+		Path:    "/images/purge",
+		Revokes: true,
+		Right:   MayAdmin,
+		Repo:    PurgeRequest.repo,
+		Target:  PurgeRequest.target,
 	}
 
 	// Why explains why a blob or a manifest hasn't been garbage collected. It covers the first 1,000 repositories that

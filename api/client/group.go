@@ -32,5 +32,7 @@ var (
 	AddMembers = Call[MembersRequest, None]{Path: "/access/group/add", Target: MembersRequest.target}
 
 	// RemoveMembers removes accounts from a group, either all of them or none.
-	RemoveMembers = Call[MembersRequest, None]{Path: "/access/group/remove", Target: MembersRequest.target}
+	RemoveMembers = Call[MembersRequest, None]{
+		Path: "/access/group/remove", Revokes: true, Target: MembersRequest.target,
+	}
 )

@@ -76,5 +76,5 @@ var (
 
 	// RemoveNamespace removes the grants, trust rules, robots, webhooks, policies and signers within a namespace. It
 	// fails while the namespace has repositories, even in the trash. If it is interrupted, repeat it.
-	RemoveNamespace = Call[NameRequest, None]{Path: "/namespace/remove", Target: NameRequest.target}
+	RemoveNamespace = Call[NameRequest, None]{Path: "/namespace/remove", Revokes: true, Target: NameRequest.target}
 )

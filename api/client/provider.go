@@ -338,7 +338,9 @@ var (
 	}
 
 	// RemoveProvider removes an identity provider, and revokes the sessions that it authenticated.
-	RemoveProvider = Call[NameRequest, None]{Path: "/access/provider/remove", Target: NameRequest.target}
+	RemoveProvider = Call[NameRequest, None]{
+		Path: "/access/provider/remove", Revokes: true, Target: NameRequest.target,
+	}
 
 	// TestProvider attempts a login through an identity provider. The test runs on the node that receives the call.
 	TestProvider = Call[ProviderTest, ProviderReport]{

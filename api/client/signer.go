@@ -69,7 +69,9 @@ var (
 
 	// RemoveSigner removes a signer. It fails if a policy still requires the signer. An owner of several
 	// namespaces must give the full name.
-	RemoveSigner = Call[NameRequest, None]{Path: "/signer/remove", Right: MayManage, Target: NameRequest.target}
+	RemoveSigner = Call[NameRequest, None]{
+		Path: "/signer/remove", Revokes: true, Right: MayManage, Target: NameRequest.target,
+	}
 
 	// Verify checks an image's signatures against the keys of all signers.
 	Verify = Call[ImageRequest, Verification]{Path: "/verify", Right: MayPull, Repo: ImageRequest.repo, Read: true}

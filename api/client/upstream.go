@@ -407,5 +407,7 @@ var (
 	// RemoveUpstream removes an upstream, and turns its mirrored repositories into ordinary ones. Unless `force` is
 	// set, the call fails if a mirrored tag lacks layers, if a scheduled sync is pending, or if the last scheduled sync
 	// was incomplete.
-	RemoveUpstream = Call[UpstreamRemoval, None]{Path: "/upstream/remove", Target: UpstreamRemoval.target}
+	RemoveUpstream = Call[UpstreamRemoval, None]{
+		Path: "/upstream/remove", Revokes: true, Target: UpstreamRemoval.target,
+	}
 )

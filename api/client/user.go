@@ -156,7 +156,7 @@ var (
 
 	// RemovePrincipal removes a user or a robot, along with its grants, its trust rules and its in-use list.
 	RemovePrincipal = Call[RemovalRequest, None]{
-		Path: "/access/remove", Right: MayManage, Target: RemovalRequest.target,
+		Path: "/access/remove", Revokes: true, Right: MayManage, Target: RemovalRequest.target,
 	}
 
 	// AddRobot adds a robot and returns its secret.

@@ -63,11 +63,12 @@ func (a *Accounts) replacePrincipal(
 }
 
 // losesAccess reports whether a change of an account may end a way to log in, or a permission. It is false only if the
-// change does nothing but enable the account, extend its lifetime or add groups.
+// change does nothing but enable the account, extend its lifetime or add groups. Disabling an account again counts,
+// because the first attempt may have been interrupted while it waited for the nodes.
 func losesAccess(before, after fsm.Principal) bool {
 	isLeft := func(group string) bool { return !slices.Contains(after.Groups, group) }
 	leavesGroup := slices.ContainsFunc(before.Groups, isLeft)
-	if leavesGroup || (after.Disabled && !before.Disabled) || outlasts(before.Expires, after.Expires) {
+	if leavesGroup || after.Disabled || outlasts(before.Expires, after.Expires) {
 		return true
 	}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -33,6 +34,9 @@ func (s *Session) awaitRevocations(runCommand RunFunc) RunFunc {
 	}
 }
 
+// NoteRevocation makes the command wait for all nodes at its end, even if none of its calls takes access away.
+func (s *Session) NoteRevocation() { s.revocationPending.Store(true) }
+
 // waitForAllNodes waits until the acknowledged changes hold on every node. It fails only if ctx is canceled.
 func (s *Session) waitForAllNodes(ctx context.Context) error {
 	began := time.Now()
@@ -48,7 +52,10 @@ func (s *Session) waitForAllNodes(ctx context.Context) error {
 			model.LeaseTime)
 		err = <-result
 	}
-	if err == nil || ctx.Err() != nil {
+
+	// A node of version 1.0.0-rc.1 lacks the call, and has no leases to wait for.
+	refusal, isRefusal := errors.AsType[*client.Error](err)
+	if err == nil || ctx.Err() != nil || (isRefusal && refusal.Status == http.StatusNotFound) {
 		return ctx.Err()
 	}
 

@@ -29,7 +29,10 @@ func fixedChange[In, Out any](call client.Call[In, Out], request In) change {
 	return changeOf(call, func(closedSite) In { return request })
 }
 
-var removeGuest = fixedChange(client.RemovePrincipal, client.RemovalRequest{Name: "guest"})
+var (
+	removeGuest  = fixedChange(client.RemovePrincipal, client.RemovalRequest{Name: "guest"})
+	disableGuest = fixedChange(client.ChangePrincipal, client.PrincipalChange{Name: "guest", Disabled: new(true)})
+)
 
 // warningsOf makes a change through a node, and returns the warnings of the response.
 func (s closedSite) warningsOf(do change, via *harness.Node) string {
@@ -49,7 +52,7 @@ func (s closedSite) servesGuest(x *harness.Node) bool {
 func TestRevocationHoldsOnACutOffNodeWhenItReturns(t *testing.T) {
 	revocations := map[string]change{
 		"remove a robot":  removeGuest,
-		"disable a robot": fixedChange(client.ChangePrincipal, client.PrincipalChange{Name: "guest", Disabled: new(true)}),
+		"disable a robot": disableGuest,
 		"revoke a grant":  fixedChange(client.RevokeGrant, client.Grant{Subject: "guest", Right: "pull", Pattern: "**"}),
 		"rename":          fixedChange(client.RenameRepository, client.RepositoryRequest{Repository: "app", To: "private"}),
 		"purge": changeOf(client.Purge, func(s closedSite) client.PurgeRequest {
@@ -77,6 +80,29 @@ func TestRevocationHoldsOnACutOffNodeWhenItReturns(t *testing.T) {
 			}
 			if !strings.Contains(warnings, x.Name+" hasn't confirmed the change") {
 				t.Errorf("the warnings are %q, want one that names %s", warnings, x.Name)
+			}
+			s.Net.Heal()
+		})
+	}
+}
+
+// A script that is interrupted during the wait repeats its call, and takes "no such robot" for a success.
+func TestRepeatedRevocationWaitsToo(t *testing.T) {
+	for name, revoke := range map[string]change{"remove": removeGuest, "disable": disableGuest} {
+		bubble.Run(t, name, func(t *testing.T) {
+			s := startClosedSite(t, "", "", "")
+			leader, x := s.Leader(), s.Follower()
+			cutOff(s.Cluster, x)
+
+			impatient, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+			if err := revoke(impatient, s, leader.Control()); err == nil || !s.servesGuest(x) {
+				t.Fatalf("the first call = %v, want it to be interrupted while %s serves the guest", err, x.Name)
+			}
+
+			err := revoke(t.Context(), s, leader.Control())
+			if x.Cluster().HoldsLease() {
+				t.Errorf("the repeated call has returned %v while %s still has its lease", err, x.Name)
 			}
 			s.Net.Heal()
 		})
@@ -166,6 +192,7 @@ func TestRevocationNamesTheNodesThatItCannotBind(t *testing.T) {
 		})
 		s := closedSite{Cluster: c, secrets: make(map[string]string)}
 		s.addAccounts()
+		time.Sleep(5 * time.Second) // Gossip spreads the setting.
 
 		cutOff(c, c.Nodes[1])
 		cutOff(c, c.Nodes[2])

@@ -197,6 +197,11 @@ func (o *applyOptions) apply() error {
 		}
 	}
 
+	// An earlier run may have made these changes, and may have been interrupted while it waited for the nodes.
+	if !o.DryRun && len(changes) == 0 {
+		o.NoteRevocation()
+	}
+
 	// The JSON output lists the completed changes even if a later change has failed.
 	done, err := o.makeChanges(changes)
 	printErr := o.Print(done, func(w io.Writer) {
