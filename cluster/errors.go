@@ -32,12 +32,12 @@ var ErrUnconfirmed = errors.New("no majority of the nodes has confirmed the chan
 func Unproven(cause error) error {
 	if cause != nil && !errors.Is(cause, ErrNoQuorum) {
 		reason := cause.Error() + "; the node can't confirm that its tags and permissions are current; " + model.StaleRemedy
-		return &model.UnavailableError{Reason: reason, Err: cause}
+		return &model.UnavailableError{Reason: reason, Err: errors.Join(cause, model.ErrUnproven)}
 	}
 
 	reason := ErrNoQuorum.Error() + ", so it can't confirm that its tags and permissions are current; " +
 		"check the network between the nodes, and start the nodes that are down; " + model.StaleRemedy
-	return &model.UnavailableError{Reason: reason, Err: ErrNoQuorum}
+	return &model.UnavailableError{Reason: reason, Err: errors.Join(ErrNoQuorum, model.ErrUnproven)}
 }
 
 // These errors report a problem with the node's data directory. All except ErrOutdatedDisk stop the node.

@@ -215,7 +215,11 @@ func (info *Info) Fail(r *http.Request, err error) {
 		info.Header().Set(model.HeaderStale, model.StaleNoQuorum)
 	}
 
-	response.NoteQuorum(err, info.IsLeaderless).Write(info)
+	response = response.NoteQuorum(err, info.IsLeaderless)
+	if errors.Is(err, model.ErrUnproven) && info.writeWithStatusText(r, response, unprovenText) {
+		return
+	}
+	response.Write(info)
 }
 
 // TryForward calls Forward, if there is one, and reports whether another node has served the request instead.

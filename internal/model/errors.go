@@ -18,6 +18,9 @@ const MajorityRemedy = "check the network between the nodes, because the others 
 const StaleRemedy = "to serve pulls from this node meanwhile, with tags and permissions that may be outdated, " +
 	"run `pier cluster serve-stale` on it"
 
+// ErrUnproven means that a node has refused a read, because it can't prove that its state is current.
+var ErrUnproven = errors.New("this node can't confirm that its tags and permissions are current")
+
 // ErrNoQuorum means that a node can't get the agreement of a majority of the voters.
 var ErrNoQuorum = errors.New("this node reaches no majority of the cluster")
 

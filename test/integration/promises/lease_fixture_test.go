@@ -114,7 +114,23 @@ func (s closedSite) wantUnproven(x *harness.Node, paths ...string) {
 			s.T.Errorf("the refusal of %s has Retry-After %q and the body %.300s, want a time and the name of the switch",
 				path, resp.Header.Get("Retry-After"), body)
 		}
+
+		// Docker shows only the status line.
+		isForDocker := strings.HasPrefix(path, "/v2/") || strings.HasPrefix(path, "/token")
+		if isForDocker && !strings.Contains(resp.Status, "pier cluster serve-stale") {
+			s.T.Errorf("the refusal of %s has the status line %q, want it to name the switch", path, resp.Status)
+		}
 	}
+}
+
+// awaitReadyForPushes waits until a node has reached a quorum again.
+func awaitReadyForPushes(c *harness.Cluster, x *harness.Node) {
+	c.T.Helper()
+
+	c.Eventually(x.Name+" is ready for pushes", func() bool {
+		_, _, err := x.Want(http.StatusOK, http.MethodGet, "/readyz?for=push", nil)
+		return err == nil
+	})
 }
 
 // serveStale does what `pier cluster serve-stale` does on each of the nodes.
