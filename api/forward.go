@@ -31,6 +31,11 @@ const (
 	headerConnection = "Pier-Connection"
 )
 
+// errForwardedToOpenNode keeps a node that admits strangers from answering for one that doesn't.
+var errForwardedToOpenNode = &model.UnavailableError{
+	Reason: "this node can't catch up, and the node that could answer for it doesn't require a login; use another node",
+}
+
 // forwardedConnection is what the node that forwards a request knows about the client's connection.
 type forwardedConnection struct {
 	RemoteAddr string
@@ -38,6 +43,8 @@ type forwardedConnection struct {
 	// Certificates is the chain, in DER, for whose first key the client has signed the handshake.
 	Certificates [][]byte `json:",omitempty"`
 	MirrorPort   bool     `json:",omitempty"`
+	// RequiresLogin is true if the forwarding node keeps strangers out, as far as it knows.
+	RequiresLogin bool `json:",omitempty"`
 }
 
 // forwardedKey is the context key that marks a request which another node has forwarded to this one.
@@ -52,13 +59,14 @@ func (a *API) mayForward(r *http.Request, target model.NodeID) bool {
 	}
 
 	// These calls act on the node that serves them.
-	if r.URL.Path == client.Prefix+client.LeaveCluster.Path || r.URL.Path == client.Prefix+client.JoinCluster.Path {
-		return false
-	}
+	return r.URL.Path != client.Prefix+client.LeaveCluster.Path && r.URL.Path != client.Prefix+client.JoinCluster.Path
+}
 
-	// Until there is a user, each node's own settings decide whether it is open to strangers.
+// requiresLogin reports whether this node keeps strangers out. Until the registry has a user, that depends on each
+// node's own settings.
+func (a *API) requiresLogin() bool {
 	snapshot, err := a.access.Snapshot()
-	return err == nil && !snapshot.NoUser
+	return err != nil || a.access.IsClosed(snapshot.Stored)
 }
 
 // isOldNode reports whether a member last started with a version that doesn't accept forwarded requests.
@@ -92,7 +100,7 @@ func (a *API) forward(info *request.Info, r *http.Request, target model.NodeID) 
 	var failure error
 	proxy := httputil.ReverseProxy{
 		Transport: a.cfg.Relay,
-		Rewrite:   func(p *httputil.ProxyRequest) { rewriteForPeer(p, target, info.ID) },
+		Rewrite:   func(p *httputil.ProxyRequest) { a.rewriteForPeer(p, target, info.ID) },
 		ModifyResponse: func(resp *http.Response) error {
 			adoptResponse(info, r, resp)
 			return nil
@@ -110,7 +118,7 @@ func (a *API) forward(info *request.Info, r *http.Request, target model.NodeID) 
 }
 
 // rewriteForPeer addresses a client's request to another node.
-func rewriteForPeer(p *httputil.ProxyRequest, target model.NodeID, requestID string) {
+func (a *API) rewriteForPeer(p *httputil.ProxyRequest, target model.NodeID, requestID string) {
 	p.Out.URL.Scheme = "http"
 	p.Out.URL.Host = string(target)
 	p.Out.URL.Path = forwardPrefix + p.In.URL.Path
@@ -131,6 +139,8 @@ func rewriteForPeer(p *httputil.ProxyRequest, target model.NodeID, requestID str
 		RemoteAddr: p.In.RemoteAddr,
 		TLS:        p.In.TLS != nil,
 		MirrorPort: registry.IsOnMirrorPort(p.In.Context()),
+
+		RequiresLogin: a.requiresLogin(),
 	}
 	if conn.TLS {
 		for _, cert := range p.In.TLS.PeerCertificates {
@@ -167,23 +177,25 @@ func (a *API) serveForwarded() http.Handler {
 	public := http.StripPrefix(forwardPrefix, a.Handler())
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r, err := asFromClient(r)
-		if err != nil {
-			apierr.New(http.StatusBadRequest, apierr.Invalid, "%v", err).Write(w)
-			return
+		var conn forwardedConnection
+		err := json.Unmarshal([]byte(r.Header.Get(headerConnection)), &conn)
+		if err == nil {
+			r, err = asFromClient(r, conn)
 		}
 
-		public.ServeHTTP(w, r)
+		switch {
+		case err != nil:
+			apierr.New(http.StatusBadRequest, apierr.Invalid, "read the header %s: %v", headerConnection, err).Write(w)
+		case conn.RequiresLogin && !a.requiresLogin():
+			apierr.From(errForwardedToOpenNode).Write(w)
+		default:
+			public.ServeHTTP(w, r)
+		}
 	})
 }
 
 // asFromClient returns a forwarded request as it has arrived at the other node.
-func asFromClient(r *http.Request) (*http.Request, error) {
-	var conn forwardedConnection
-	if err := json.Unmarshal([]byte(r.Header.Get(headerConnection)), &conn); err != nil {
-		return nil, fmt.Errorf("read the header %s: %w", headerConnection, err)
-	}
-
+func asFromClient(r *http.Request, conn forwardedConnection) (*http.Request, error) {
 	ctx := context.WithValue(r.Context(), forwardedKey{}, true)
 	if conn.MirrorPort {
 		ctx = registry.WithMirrorPort(ctx)

@@ -128,15 +128,17 @@ func (n *node) CheckLease() error {
 		return err
 	}
 
+	// Another node's current answer is better than a stale one.
+	if behind := n.lease.behind.Load(); behind != nil {
+		return behind
+	}
+
 	// A node that has just started catches up first if it can, because it may have missed deletions while it was down.
 	hasTriedToCatchUp := n.lease.began.Load() != nil || n.lease.hasFailed.Load()
 	if n.lease.overridden.Load() || (n.cfg.ServeStale && hasTriedToCatchUp) {
 		return nil
 	}
 
-	if behind := n.lease.behind.Load(); behind != nil {
-		return behind
-	}
 	return Unproven(n.state.Halted())
 }
 

@@ -70,6 +70,8 @@ func (g *GuardedLog) WaitLatest(ctx context.Context, caller Caller) error {
 type readRules struct {
 	freshness   Freshness
 	isForChange bool
+	// mayRelay is true if the leader could serve the request instead.
+	mayRelay bool
 	// affects is set for a read of tags; see Log.CurrentAtStandstill.
 	affects func(cmd []byte) bool
 }
@@ -77,6 +79,7 @@ type readRules struct {
 // read implements the Wait methods.
 func (g *GuardedLog) read(ctx context.Context, caller Caller, rules readRules) (stale, err error) {
 	start := time.Now()
+	rules.mayRelay = !rules.isForChange && !caller.IsOperator
 
 	for {
 		err := g.Current(ctx)
@@ -92,6 +95,8 @@ func (g *GuardedLog) read(ctx context.Context, caller Caller, rules readRules) (
 			if err == nil {
 				return stale, caller.Permissions.Recheck()
 			}
+		} else if rules.mayRelay {
+			err = g.withRelayTarget(ctx, err)
 		}
 
 		if !g.isWorthWaiting(err, rules, time.Since(start)) {
@@ -129,11 +134,26 @@ func (g *GuardedLog) readWithoutLeader(
 	}
 }
 
+// withRelayTarget returns the error of a read that has failed with cause. A halted node doesn't ask who leads when it
+// tries to catch up, so withRelayTarget does that now.
+func (g *GuardedLog) withRelayTarget(ctx context.Context, cause error) error {
+	if errors.Is(cause, cluster.ErrNoQuorum) || errors.Is(cause, cluster.ErrBehind) {
+		return cause
+	}
+
+	if err := g.log.CurrentAtStandstill(ctx, cause, nil); cluster.RelayTarget(err) != "" {
+		return err
+	}
+	return cause
+}
+
 // isWorthWaiting reports whether a read that has failed with err, after the given time, should try again.
 func (g *GuardedLog) isWorthWaiting(err error, rules readRules, waited time.Duration) bool {
 	behind, isBehind := errors.AsType[*cluster.BehindError](err)
 	if !isBehind {
-		return g.MayBeElecting(err) && waited < ElectionTimeout
+		// A halted node has an error of its own, but can relay the request once there is a leader.
+		needsLeader := rules.mayRelay || errors.Is(err, cluster.ErrNoQuorum)
+		return needsLeader && g.Leaderless() < ElectionTimeout && waited < ElectionTimeout
 	}
 
 	// A disk that rejects writes won't catch up, so the only thing worth waiting for is another leader. A leader with such

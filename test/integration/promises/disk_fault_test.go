@@ -14,6 +14,7 @@ import (
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 )
 
 // breakUploads makes each upload to a node's disk fail, until the returned function is called.
@@ -100,7 +101,7 @@ func TestNodeThatLagsServesCurrentTags(t *testing.T) {
 			client.Grant{Subject: "anonymous", Right: "pull", Pattern: "team/*"})
 		c.Must(errors.Join(err, x.Pull(moved)))
 
-		_, _, err = x.Want(http.StatusOK, "GET", "/v2/_catalog", nil)
+		_, _, err = x.As(ociclient.Basic("root", "long-password")).Want(http.StatusOK, "GET", "/v2/_catalog", nil)
 		c.Must(err)
 		if s, err := client.GetStatus.Do(t.Context(), x.Control(), client.None{}); err != nil || !s.Quorum {
 			t.Errorf("status on the lagging node = %+v, %v, want a quorum", s, err)

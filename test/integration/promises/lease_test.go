@@ -42,7 +42,7 @@ func TestCutOffNodeRefusesWhatItCannotProve(t *testing.T) {
 			}
 
 			s.Net.Heal()
-			s.WaitReady()
+			awaitReadyForPushes(s.Cluster, x)
 			s.wantServed(x, slices.Concat(s.tagPaths(), s.leasedPaths(), []string{"/readyz"})...)
 		})
 	}
@@ -150,6 +150,7 @@ func TestOneCommandLetsTheLastNodeServeUntilTheQuorumReturns(t *testing.T) {
 			other.Start()
 		}
 		s.WaitReady()
+		awaitReadyForPushes(s.Cluster, x)
 
 		cutOff(s.Cluster, x)
 		outlastLease()
@@ -230,6 +231,7 @@ func TestNodeThatCannotCatchUpForwardsItsRequests(t *testing.T) {
 			// The node still has its lease at first.
 			s.img = harness.NewImage("app", "latest", 1000)
 			s.Must(s.as("keeper", leader).Push(s.img))
+			s.Must(s.as("guest", x).PullDigests(s.img))
 			s.wantServed(x, append(s.tagPaths(), client.Prefix+"/repositories")...)
 
 			s.addRobot(leader, "newcomer", "push")
@@ -258,6 +260,47 @@ func TestNodeThatCannotCatchUpForwardsItsRequests(t *testing.T) {
 			s.Net.Heal()
 			x.Start()
 			s.WaitReady()
+		})
+	}
+}
+
+// The setting is for a node that reaches nobody. One that reaches the leader still prefers the leader's answer.
+func TestNodeThatMayServeAStaleStateForwardsItsRequestsToo(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startClosedSite(t, "--serve-stale=true", "--serve-stale=true", "--serve-stale=true")
+		leader, x := s.Leader(), s.Follower()
+
+		x.Node.Disk().Fail(syscall.EROFS)
+		s.Must(removeGuest(t.Context(), s, leader.Control()))
+		if s.servesGuest(x) {
+			t.Error("a node that can't catch up serves a removed robot, although it reaches the leader")
+		}
+
+		x.Kill()
+		x.Start()
+		s.WaitReady()
+	})
+}
+
+// Until the registry has a user, each node's own settings say whether it requires a login.
+func TestForwardingOpensNoNodeToStrangers(t *testing.T) {
+	const closed = "--trusted-proxies=192.0.2.1/32"
+
+	for leaderFlags, want := range map[string]int{closed: http.StatusUnauthorized, "": http.StatusServiceUnavailable} {
+		bubble.Run(t, http.StatusText(want), func(t *testing.T) {
+			c := harness.StartWithFlags(t, "", leaderFlags, closed+" --voter=false")
+			leader, x := c.Nodes[0], c.Nodes[1]
+
+			x.Node.Disk().Fail(syscall.EROFS)
+			c.Must(client.SetPolicy.Run(t.Context(), leader.Control(), client.Policy{Pattern: "**", KeepLast: 5}))
+			outlastLease()
+
+			_, _, err := x.Want(want, http.MethodGet, "/v2/", nil)
+			c.Must(err)
+
+			x.Kill()
+			x.Start()
+			c.WaitReady()
 		})
 	}
 }

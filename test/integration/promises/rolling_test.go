@@ -138,7 +138,7 @@ func TestRestartProbePassesWithoutAMajorityOnlyOnTheOperatorsWord(t *testing.T) 
 			_, _, err := x.Want(status, "GET", path, nil)
 			c.Must(err)
 		}
-		want(200, "/readyz?for=restart")
+		awaitRestartProbes(c, time.Minute, x)
 		for _, each := range c.Nodes {
 			each.Stop()
 		}
@@ -156,6 +156,6 @@ func TestRestartProbePassesWithoutAMajorityOnlyOnTheOperatorsWord(t *testing.T) 
 			each.Start()
 		}
 		c.WaitReady()
-		want(200, "/readyz?for=restart")
+		awaitRestartProbes(c, time.Minute, x)
 	})
 }

@@ -40,12 +40,13 @@ func wantPullProbes(c *harness.Cluster, x *harness.Node, status int) {
 	wantProbe(c, x, "/readyz?for=restart", status)
 }
 
-// wantOnlyPulls checks that a halted node serves an image with a warning, isn't the leader, and reports no damage.
+// wantOnlyPulls checks that a halted node serves the latest image, attracts no pushes, isn't the leader, and reports no
+// damage.
 func wantOnlyPulls(t *testing.T, c *harness.Cluster, x *harness.Node, img harness.Image) {
 	t.Helper()
 
 	c.Must(x.PullDigests(img))
-	wantErrorWith(t, "pull by tag", x.Pull(img), "served the tag with a warning")
+	c.Must(x.Pull(img))
 	wantProbe(c, x, "/readyz?for=push", http.StatusServiceUnavailable)
 
 	if role := x.Cluster().Role(); role == "leader" || damageReports(x) > 0 {
@@ -63,8 +64,8 @@ func TestCommandThatPanicsOnTheLeaderHaltsOnlyThatNode(t *testing.T) {
 		later := harness.NewImage("app", "later", 100)
 		c.Must(other.PushPatiently(later))
 
-		wantOnlyPulls(t, c, halted, pushed[0])
 		wantErrorWith(t, "push", halted.Push(harness.NewImage("app", "refused", 100)), "halted-node.md")
+		wantOnlyPulls(t, c, halted, later)
 		wantStatusProblem(c, other, halted.Name+" can't apply a log entry")
 		wantStateFinding(c, halted, client.LevelProblem)
 

@@ -61,6 +61,7 @@ func TestReplayingNodeGrantsNothing(t *testing.T) {
 				each.Kill()
 			}
 			x.Start()
+			c.Must(client.ServeStale.Run(t.Context(), x.Control(), client.ServeStaleRequest{}))
 			wantProbe(c, x, "/readyz", http.StatusOK)
 
 			c.Others(x)[0].Start()
