@@ -65,6 +65,9 @@ func (c *checker) checkQuorum(ctx context.Context) error {
 	manifest.method = http.MethodHead
 
 	_, err := c.send(ctx, manifest)
+	if refusalOf(err).Status == http.StatusServiceUnavailable {
+		_, err = c.send(ctx, c.manifestRequest(c.Reference)) // Only the response to a GET names the cause.
+	}
 	if errors.Is(err, client.ErrUnreachable) || errors.Is(err, model.ErrNoQuorum) {
 		return err
 	}

@@ -536,7 +536,8 @@ func TestClientsCanTellALostQuorum(t *testing.T) {
 			},
 		}
 
-		for range 2 {
+		// The node has a lease at first, and then refuses even to connect.
+		for _, steps := range []string{"ok ok failed skipped failed", "failed skipped skipped skipped skipped"} {
 			var running sync.WaitGroup
 			for what, send := range requests {
 				running.Go(func() {
@@ -545,9 +546,12 @@ func TestClientsCanTellALostQuorum(t *testing.T) {
 					}
 				})
 			}
-			running.Go(func() { s.want("no quorum", s.options, "ok ok failed skipped ok", "NO_QUORUM") })
+			running.Go(func() { s.want("no quorum", s.options, steps, "NO_QUORUM") })
 			running.Wait()
 		}
+
+		s.Must(client.ServeStale.Run(ctx, control, client.ServeStaleRequest{}))
+		s.want("no quorum, on the operator's word", s.options, "ok ok failed skipped ok", "NO_QUORUM")
 
 		err := client.InspectImage.Run(ctx, api, client.InspectRequest{Repository: img.Repo, Tag: img.Tag})
 		if stale.Load() != model.StaleNoQuorum {
