@@ -97,8 +97,8 @@ var changingCalls = []string{
 var callsWithoutRow = []string{
 	// These change nothing in the cluster.
 	"/access/provider/check", "/access/provider/plan", "/upstream/readers",
-	"/access/provider/test", "/access/trust/test", "/cluster/join", "/in-use/test", "/policy/test",
-	"/upstream/check", "/upstream/plan", "/upstream/test", "/webhook/test",
+	"/access/provider/test", "/access/trust/test", "/cluster/join", "/cluster/serve-stale", "/in-use/test",
+	"/policy/test", "/upstream/check", "/upstream/plan", "/upstream/test", "/webhook/test",
 	// These succeed only with a working upstream or certificate authority.
 	"/acme/renew", "/upstream/accept", "/upstream/sync", "/upstream/unblock",
 	// These need an S3 server; see test/integration/recovery.

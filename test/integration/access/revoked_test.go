@@ -331,9 +331,10 @@ func (g *securedCluster) reenableUser() {
 	}
 }
 
-// A node that is cut off from the majority doesn't learn that a user was disabled. It accepts the user's access token
-// until that expires, and the password and refresh token until the partition heals.
-func TestCutOffNodeAcceptsRevokedTokenUntilItExpires(t *testing.T) {
+// A node that is cut off from the majority doesn't learn that a user was disabled. It refuses the user nevertheless.
+// Only on the operator's word does it accept the user's access token until that expires, and the password and refresh
+// token until the partition heals.
+func TestCutOffNodeAcceptsRevokedCredentialsOnlyOnTheOperatorsWord(t *testing.T) {
 	tier.Full(t)
 
 	bubble.Test(t, func(t *testing.T) {
@@ -360,6 +361,13 @@ func TestCutOffNodeAcceptsRevokedTokenUntilItExpires(t *testing.T) {
 			return errors.Is(ways["token"](g.Nodes[1].Client), errRefused)
 		})
 
+		for way, try := range ways {
+			if err := try(lone.Client); !strings.Contains(fmt.Sprint(err), "serve-stale") {
+				t.Errorf("login by %s at the cut-off node = %v, want a refusal that names the switch", way, err)
+			}
+		}
+
+		g.Must(client.ServeStale.Run(t.Context(), lone.Control(), client.ServeStaleRequest{}))
 		for way, try := range ways {
 			if err := try(lone.Client); err != nil {
 				t.Errorf("login by %s at the cut-off node = %v, want success", way, err)

@@ -17,8 +17,8 @@ import (
 	"pier/test/kit/tier"
 )
 
-// Two of three nodes are down. The third one still checks permissions by itself: it accepts tokens, passwords and
-// secrets, issues tokens, and refuses what it refused before, also after a restart.
+// Two of three nodes are down. On the operator's word, the third one checks permissions by itself: it accepts tokens,
+// passwords and secrets, issues tokens, and refuses what it refused before, also after a restart.
 func TestNodeWithoutAMajorityStillAuthenticatesClients(t *testing.T) {
 	tier.Full(t)
 
@@ -83,6 +83,7 @@ func (g *securedCluster) refuses(x *harness.Client, s *testUser) bool {
 func (g *securedCluster) checkLastNode(last *harness.Node, alice, ci, gone *testUser, other harness.Image) {
 	t := g.T
 	t.Helper()
+	g.Must(client.ServeStale.Run(t.Context(), last.Control(), client.ServeStaleRequest{}))
 
 	for _, s := range []*testUser{alice, ci} {
 		for way, try := range g.loginMethods(s) {

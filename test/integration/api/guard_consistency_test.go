@@ -123,6 +123,7 @@ func TestMountTreatsARevokedSourceAsMissing(t *testing.T) {
 		blob := f.PushBlob(f.Nodes[0], "secret/app", apitest.RandomBytes(100))
 		f.User("root")
 		f.User("alice", "push:team/**", "pull:secret/**")
+		f.Must(nil, f.Nodes[1].Log.AwaitLease(f.Context()))
 		f.Nodes[1].Log.Lag()
 		f.Propose(fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "secret/**"}})
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/?mount="+blob.String()+"&from=secret/app", nil,
@@ -137,6 +138,7 @@ func TestMountIsRefusedAfterPushIsRevoked(t *testing.T) {
 		blob := f.PushBlob(f.Nodes[0], "base/app", apitest.RandomBytes(100))
 		f.User("root")
 		f.User("alice", "push:team/**", "pull:base/**")
+		f.Must(nil, f.Nodes[1].Log.AwaitLease(f.Context()))
 		f.Nodes[1].Log.Lag()
 		f.Propose(fsm.DeleteGrant{Grant: fsm.Grant{Subject: "alice", Right: "push", Pattern: "team/**"}})
 		f.Want(f.DoOn(f.Nodes[1], "POST", "/v2/team/app/blobs/uploads/?mount="+blob.String()+"&from=base/app", nil,

@@ -129,6 +129,7 @@ func TestUnknownRepositoryWithoutQuorumIsUnavailable(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 		f.Nodes[0].Log.SetAlone(true)
+		f.Nodes[0].Log.ServeStale()
 		got := f.Want(f.Do("GET", "/v2/unheard/tags/list", nil), 503, apierr.Unavailable)
 		f.WantHeader(got, "Retry-After: 2", "Warning: ")
 	})

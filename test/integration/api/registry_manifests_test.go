@@ -259,10 +259,13 @@ func TestLaggingNodeCatchesUpBeforeReportingAMissingManifest(t *testing.T) {
 		f.PushBlob(f.Nodes[0], "b", layer)
 		f.Want(f.DoOn(late, "PUT", "/v2/b/manifests/t", apitest.Image("", config, layer), apitest.TypeManifest), 201, "")
 
-		// Without a quorum, the node serves tags and lists from its own state with a Warning. It answers 503 to writes and
-		// for references that it doesn't know.
 		late.Log.SetAlone(true)
 		f.Want(f.Do("DELETE", "/v2/a/manifests/t", nil), 202, "")
+		f.Want(f.DoOn(late, "GET", "/v2/a/manifests/t", nil), 503, apierr.Unavailable)
+
+		// On the operator's word, the node serves tags and lists from its own state with a Warning. It answers 503 to writes
+		// and for references that it doesn't know.
+		late.Log.ServeStale()
 		got := f.Want(f.DoOn(late, "GET", "/v2/a/manifests/t", nil), 200, "")
 		if w := got.Header.Get("Warning"); !strings.HasPrefix(w, `299 - "`) || !bytes.Equal(got.Content, body) {
 			t.Errorf("a pull without a quorum got the Warning %q and the body %s, want a 299 warning and the manifest",

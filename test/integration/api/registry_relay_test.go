@@ -126,6 +126,7 @@ func TestRelayedBlobMustBeResentAfterPermissionsChange(t *testing.T) {
 		f.Must(full, err)
 		n.UseStore(full)
 
+		f.Must(nil, n.Log.AwaitLease(f.Context()))
 		n.Log.Lag()
 		f.Must(f.Nodes[1].Log.Propose(f.Context(),
 			fsm.PutGrant{Grant: fsm.Grant{Subject: "alice", Right: "pull", Pattern: "b"}}))

@@ -100,6 +100,7 @@ func TestAccessPageManagesAccountsAndGrants(t *testing.T) {
 		})
 
 		n.Log.SetAlone(true)
+		n.Log.ServeStale()
 		f.See(n, "/-/access", 200, root, "can&#39;t reach a quorum", "!Add user")
 		f.See(n, "/-/access/bob", 200, root, "!New password", "!Disable")
 		f.Seen(submit(f, n, "/-/access/grant", root, grant...), 503)

@@ -37,6 +37,7 @@ func TestConnectOffersTheCurrentCAWithoutLoginOrQuorum(t *testing.T) {
 		useOwnCA(f, n, "https://registry.lan")
 		f.See(n, "/-/login", 200, "", `href="/-/connect"`)
 		n.Log.SetAlone(true)
+		n.Log.ServeStale()
 
 		for range 2 {
 			ca, err := n.Config.Certs.CA()

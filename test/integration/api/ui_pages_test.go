@@ -301,8 +301,9 @@ func TestTagFormsNeedPermissionAndQuorum(t *testing.T) {
 			"Sec-Fetch-Site: cross-site", "Content-Type: application/x-www-form-urlencoded"), 403)
 		pointsTo(one)
 
-		// Without a quorum, pages stay readable and show a warning, but changes are refused.
+		// On the operator's word, pages stay readable and show a warning, but changes are refused.
 		n.Log.SetAlone(true)
+		n.Log.ServeStale()
 		f.See(n, "/team/app:1", 200, root, "can&#39;t reach a quorum", "!Delete tag")
 		f.Seen(submit(f, n, "/-/tag/delete", root, rollBack...), 503)
 		pointsTo(one)

@@ -71,6 +71,7 @@ func TestTrashPageListsAndRestoresDeletedItems(t *testing.T) {
 		f.See(n, "/-/trash", 200, alice, "!whole repository")
 
 		n.Log.SetAlone(true)
+		n.Log.ServeStale()
 		f.See(n, "/-/trash", 200, alice, "can&#39;t reach a quorum", `!aria-label="Restore`)
 	})
 }

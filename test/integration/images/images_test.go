@@ -11,6 +11,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api/client"
 	"pier/blobsync"
 	"pier/fsm"
 	"pier/images"
@@ -100,8 +101,8 @@ func TestPushPullAndDeleteWorkWithoutTheHTTPAPI(t *testing.T) {
 	})
 }
 
-// Without a quorum, a node resolves known tags from its local state, reports unknown tags as unavailable rather than
-// missing, and refuses pushes.
+// Without a quorum and on the operator's word, a node resolves known tags from its local state, reports unknown tags as
+// unavailable rather than missing, and refuses pushes.
 func TestNodeWithoutQuorumServesOnlyKnownTags(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c, img := harness.StartWithImage(t, 3)
@@ -113,6 +114,11 @@ func TestNodeWithoutQuorumServesOnlyKnownTags(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 
+		if _, err := last.Manifests.Resolve(ctx, who, reference(img)); !errors.Is(err, model.ErrNoQuorum) {
+			t.Errorf("resolving a known tag without the operator's word = %v, want ErrNoQuorum", err)
+		}
+
+		c.Must(client.ServeStale.Run(ctx, c.Nodes[0].Control(), client.ServeStaleRequest{}))
 		if found, err := last.Manifests.Resolve(ctx, who, reference(img)); err != nil || found.Stale == nil {
 			t.Errorf("resolving a known tag = %+v, %v, want a result that is marked as stale", found, err)
 		}

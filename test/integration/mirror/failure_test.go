@@ -207,6 +207,9 @@ func TestMirroredImagesAreServedWithoutMajority(t *testing.T) {
 		s.Nodes[1].Kill()
 		s.Nodes[2].Kill()
 		waitForCacheExpiry()
+		s.get(tagPath(img), http.StatusServiceUnavailable, "")
+
+		s.Must(client.ServeStale.Run(t.Context(), s.Nodes[0].Control(), client.ServeStaleRequest{}))
 		s.get(tagPath(img), http.StatusOK, string(img.Manifest))
 		s.Must(s.Nodes[0].PullDigests(img))
 		s.get(tagPath(other), http.StatusServiceUnavailable, "")

@@ -30,6 +30,7 @@ type Log struct {
 	aloneSince time.Time
 	// servesStale lets reads fall back to the local state while the node is alone.
 	servesStale atomic.Bool
+	hasLease    atomic.Bool
 
 	// While lagging is set, the commands of other nodes wait in backlog instead of being applied.
 	lagging bool
@@ -132,8 +133,14 @@ func (l *Log) CurrentAtStandstill(_ context.Context, cause error, _ func([]byte)
 	return cause
 }
 
-// AwaitLease returns nil. A node that is alone thus behaves as in the first seconds without a quorum.
-func (l *Log) AwaitLease(context.Context) error { return nil }
+// AwaitLease catches up for the node's first lease, which then never ends. It always succeeds, so a node that is alone
+// behaves as in the first seconds without a quorum.
+func (l *Log) AwaitLease(ctx context.Context) error {
+	if !l.hasLease.Load() && l.Current(ctx) == nil {
+		l.hasLease.Store(true)
+	}
+	return nil
+}
 
 // ServeStale does what the setting serve-stale does.
 func (l *Log) ServeStale() { l.servesStale.Store(true) }
