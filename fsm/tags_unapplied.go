@@ -18,9 +18,13 @@ func MayChangeTags(data []byte, repo oci.Repo, tag oci.Tag) bool {
 		return isUnknown
 	}
 
+	return mayChangeTags(Unwrap(wrapped), repo, tag)
+}
+
+func mayChangeTags(command Command, repo oci.Repo, tag oci.Tag) bool {
 	stores := func(put PutManifest) bool { return put.Repo == repo && (tag == "" || slices.Contains(put.Tags, tag)) }
 
-	switch cmd := Unwrap(wrapped).(type) {
+	switch cmd := command.(type) {
 	case LinkBlob, MountBlob, CopyBlob, LinkAttachmentBlob:
 		return false
 	case PutManifest:

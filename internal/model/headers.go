@@ -9,7 +9,7 @@ const HeaderPushed = "Pier-Pushed"
 // used. Any value that isn't empty has this effect.
 const HeaderInspect = "Pier-Inspect"
 
-// HeaderPushing, with the value "true", says that the sender of a HEAD request for a manifest will skip its push if the
+// HeaderPushing says with the value "true" that the sender of a HEAD request for a manifest will skip its push if the
 // manifest exists. With "false", it says that the sender only looks the manifest up.
 const HeaderPushing = "Pier-Pushing"
 
