@@ -48,7 +48,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		"--src-shared-blob-dir": true, "--pull": true, "--recursive": true, "--disable-default-registry-endpoint": true,
 		"--insecure": true, "--hostname": true, "--log-driver": true,
 		"--image": true, "--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
-		"--ca-file": true, "--plain-http": true, "--reuse-values": true,
+		"--ca-file": true, "--plain-http": true, "--reuse-values": true, "--force-recursive": true,
 		"--buildkitd-config": true, "--skip-metadata": true, "--retry-times": true,
 		"--entry": true, // the beginning of Traefik's --entryPoints
 	}

@@ -277,7 +277,7 @@ func TestLaggingNodeCatchesUpBeforeReportingAMissingManifest(t *testing.T) {
 			f.WantHeader(got, "Retry-After: 2", "Warning: ")
 			f.Want(f.DoOn(late, "HEAD", "/v2/a/manifests/"+ref, nil), 503, "")
 		}
-		f.Want(f.DoOn(late, "PUT", "/v2/a/manifests/n", body, apitest.TypeManifest), 503, apierr.Unavailable)
+		f.Want(f.DoOn(late, "PUT", "/v2/a/manifests/n", body, apitest.TypeManifest), 408, apierr.Unavailable)
 		f.Want(f.DoOn(late, "DELETE", "/v2/a/manifests/t", nil), 503, apierr.Unavailable)
 		for _, path := range []string{"/v2/_catalog", "/v2/a/tags/list", "/v2/a/referrers/" + apitest.SomeDigest} {
 			got := f.Want(f.DoOn(late, "GET", path, nil), 200, "")

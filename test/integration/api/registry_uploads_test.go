@@ -420,8 +420,9 @@ func TestMountLinksBlobOrStartsUpload(t *testing.T) {
 			}
 		}
 
+		// A mount waits out an election. An upload that began after that couldn't be committed either.
 		f.Nodes[0].Log.SetAlone(true)
-		f.Want(f.Do("POST", "/v2/t/blobs/uploads/?mount="+apitest.SomeDigest, nil), 202, "")
+		f.Want(f.Do("POST", "/v2/t/blobs/uploads/?mount="+apitest.SomeDigest, nil), 408, apierr.Unavailable)
 	})
 }
 
