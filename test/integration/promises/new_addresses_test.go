@@ -103,6 +103,7 @@ func TestNewNodeThatWaitsForADeadMemberStandsInForTheOthers(t *testing.T) {
 
 		c.Nodes[1].Kill()
 		c.Nodes[2].Kill()
+		serveStale(c, x)
 		awaitRestartProbes(c, 2*time.Minute, x)
 		c.Must(x.PullDigests(image))
 

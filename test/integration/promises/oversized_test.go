@@ -161,17 +161,18 @@ func TestNodeWithASmallDiskPassesALargeLayerOn(t *testing.T) {
 		small, layer := c.Nodes[0], make([]byte, tightRoom)
 		leaveRoom(c, small, tightRoom)
 
-		other := bytes.Repeat([]byte{1}, tightRoom)
-		url := "/v2/imported/blobs/uploads/?digest=" + digest.FromBytes(other).String()
-		_, _, err := small.Want(http.StatusCreated, "POST", url, other)
-		c.Must(err)
-
 		if status, message := streamLayer(c, small, layer); status != http.StatusRequestTimeout {
 			t.Errorf("the first attempt gets %d %s, want status 408, so that the client repeats it", status, message)
 		}
 		if status, message := streamLayer(c, small, layer); status != http.StatusCreated {
 			t.Errorf("the second attempt gets %d %s, want another node to accept the layer", status, message)
 		}
+
+		// This comes last, because the small node tries to copy the layer, and passes every upload on while it is full.
+		other := bytes.Repeat([]byte{1}, tightRoom)
+		url := "/v2/imported/blobs/uploads/?digest=" + digest.FromBytes(other).String()
+		_, _, err := small.Want(http.StatusCreated, "POST", url, other)
+		c.Must(err)
 
 		small.Disk.Free()
 	})

@@ -65,13 +65,13 @@ func TestStatusIsUnhealthyWhileTheSecondZoneIsFull(t *testing.T) {
 		push(c, 3, 1000)
 		time.Sleep(15 * time.Second)
 
-		if s := status(c, c.Nodes[0]); s.Healthy || s.Zones[0].PullsSurvive || s.LayersCanFail != 2 {
+		if s := status(c, c.Nodes[0]); s.Healthy || s.Zones[0].LayersSurvive || s.LayersCanFail != 2 {
 			t.Errorf("status with all replicas in one zone = %+v, "+
 				"want unhealthy, with pulls surviving two nodes but not the zone", s)
 		}
 
 		second.Disk.Free()
-		if s := awaitReplication(c); !s.Zones[0].PullsSurvive {
+		if s := awaitReplication(c); !s.Zones[0].LayersSurvive {
 			t.Errorf("status after freeing the second site's disk = %+v, want pulls to survive the loss of the main site", s)
 		}
 	})
