@@ -50,6 +50,9 @@ func TestFailingWorkAloneReportsEachOutage(t *testing.T) {
 				if in.pushFails {
 					want = "layer-pushes"
 				}
+				if in.check == "quorum" {
+					want = "admission" // A node without a lease refuses requests before it looks at them.
+				}
 				if !slices.ContainsFunc(findings, func(f client.Finding) bool { return f.Check == want }) {
 					t.Errorf("the doctor finds %+v, want %s", findings, want)
 				}

@@ -120,6 +120,13 @@ func checkStatus(s *site, x *harness.Node, in incident) {
 
 func checkPage(s *site, x *harness.Node, in incident) {
 	page := s.clusterPage(x)
+	if in.check == "quorum" {
+		if !strings.Contains(page, "reaches no majority") || !strings.Contains(page, "pier cluster serve-stale") {
+			s.T.Errorf("the page doesn't say why the node refuses, and what to do: %s", page)
+		}
+		return
+	}
+
 	if !strings.Contains(page, "<h1>Cluster</h1>") {
 		s.T.Fatalf("the response isn't the Cluster page: %.300s", page)
 	}

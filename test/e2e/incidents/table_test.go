@@ -62,8 +62,8 @@ var incidents = []incident{
 		prepare:   killFollowerAndWait,
 		cause:     func(s *site) { s.Leader().Kill() },
 		repair:    startAll,
-		pushFails: true,
-		alert:     "PierNoLeader", check: "quorum", status: "no majority",
+		pushFails: true, pullFails: true,
+		alert: "PierNoLeader", check: "quorum", status: "no majority",
 	},
 	{
 		name: "the last node dies",
