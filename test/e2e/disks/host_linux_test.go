@@ -53,8 +53,8 @@ func TestBlobDiskThatIsFullOrReadOnlyIsReported(t *testing.T) {
 		x, img := c.Nodes[0], harness.NewImage("team/app", "1", 80<<20)
 		c.Must(x.Push(img))
 		err := x.Push(harness.NewImage("team/app", "2", 80<<20))
-		if err == nil || !strings.Contains(err.Error(), "is full") {
-			t.Errorf("push that would use the disk reserve: error = %v, want it to say that the disk is full", err)
+		if err == nil || !strings.Contains(err.Error(), "doesn't fit") {
+			t.Errorf("push that would use the disk reserve: error = %v, want it to say that the layer doesn't fit", err)
 		}
 		c.Must(x.Pull(img))
 
