@@ -247,7 +247,12 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 // with returns a copy of m that describes a result. It doesn't refer to the documents, which can be large.
 func (m Match) with(result Result) Match {
 	m.Finding = result.detached()
-	m.Title, m.PURL, m.Program = "", "", "" // No search shows these texts.
+
+	// No search shows these texts.
+	m.Title = ""
+	m.PURL = ""
+	m.Program = ""
+
 	m.Platform = result.Source.Platform
 	m.Attachment = result.Source.ShownManifest()
 	m.Pushed = result.Source.Pushed
