@@ -8,7 +8,7 @@ for name in b c; do on $name systemctl stop pier; done
 await prints 'NO QUORUM' pier cluster status
 #> fails pier cluster status
 #> before pier cluster serve-stale
-await fails pier health
+await prints 'serve-stale' pier health
 #> after pier health
 crane validate --remote registry.lan:5000/team/app:2
 #> before pier health
