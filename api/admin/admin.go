@@ -159,7 +159,7 @@ func New(
 		ownAccount{guard}.routes(),
 		inventory{node: node, state: state, cluster: cluster, options: o}.routes(),
 		invites{state: state, cluster: cluster, now: control.Now}.routes(),
-		auditLog{node: node, state: state, own: o.Audit}.routes(),
+		auditLog{node: node, state: state, own: o.Audit, memory: a.readMemory}.routes(),
 		backup{state: state, blobs: all.Blobs}.routes(),
 		buckets.routes(),
 		garbageCollection{

@@ -15,6 +15,7 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/limits"
 	"pier/internal/model"
 	"pier/internal/pattern"
 	"pier/internal/peerrpc"
@@ -29,9 +30,10 @@ const (
 
 // auditLog reads the audit logs of all nodes.
 type auditLog struct {
-	node  httpguard.Node
-	state *fsm.State
-	own   *audit.Log
+	node   httpguard.Node
+	state  *fsm.State
+	own    *audit.Log
+	memory *limits.Pool // the pool of Admin.ReadMemory
 }
 
 func (l auditLog) routes() []route {
@@ -41,7 +43,8 @@ func (l auditLog) routes() []route {
 	}
 }
 
-// readOwn serves a page of this node's audit log to another node.
+// readOwn serves a page of this node's audit log to another node. It reserves no memory, because two nodes could then
+// wait for each other. The reservation at the asking node limits these reads too.
 func (l auditLog) readOwn(r *http.Request) (client.AuditPage, error) {
 	data, err := readRequest(r, maxRequest)
 	if err != nil {
@@ -69,6 +72,12 @@ func (l auditLog) readAll(ctx context.Context, s *httpguard.Session, in client.A
 	if in.After == client.AuditStart {
 		in.After = audit.Start(nodes)
 	}
+
+	reserved, err := reserve(ctx, l.memory, s, audit.Memory(in, len(nodes)))
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+	defer reserved.Release()
 
 	own, err := l.own.Read(in)
 	if err != nil {

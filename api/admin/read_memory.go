@@ -33,15 +33,23 @@ func newReadMemory(resources limits.Resources) *limits.Pool {
 func (a *Admin) ReadMemory() *limits.Pool { return a.readMemory }
 
 // reserveForRead waits for the memory of a call that lists or inspects content. Other calls, such as those for the
-// status, and the operator get a nil permit at once.
+// status, get a nil permit at once. So does a read of the audit log, whose handler knows better how much it needs.
 func (a *Admin) reserveForRead(
 	ctx context.Context, s *httpguard.Session, call client.Invocation,
 ) (*limits.Permit, error) {
 	readsContent := call.Read && (call.PerRepo || call.Right == client.LoggedIn || call.Right == client.MayManage)
-	if !readsContent || s.IsOperator() {
+	if !readsContent || call.Path == client.ReadAudit.Path {
 		return nil, nil
 	}
-	return a.readMemory.Acquire(ctx, s.Request.Source, memoryPerRead, nil)
+	return reserve(ctx, a.readMemory, s, memoryPerRead)
+}
+
+// reserve waits for size bytes of a pool. The operator gets a nil permit at once.
+func reserve(ctx context.Context, memory *limits.Pool, s *httpguard.Session, size int64) (*limits.Permit, error) {
+	if s.IsOperator() {
+		return nil, nil
+	}
+	return memory.Acquire(ctx, s.Request.Source, size, nil)
 }
 
 // withReportClient returns the context under which a call reads reports. A call that queues for large reports gives up

@@ -19,6 +19,16 @@ func Start(nodes []model.Node) string {
 	return cursor.String()
 }
 
+// memoryPerLine is about how many bytes a line takes while it is collected, merged and encoded.
+const memoryPerLine = 1 << 10
+
+// Memory estimates how many bytes it takes to answer a request in a cluster with the given number of nodes. Each node
+// and both replicated sources may contribute a full page to Merge.
+func Memory(r client.AuditRequest, nodes int) int64 {
+	lines := min(max(r.Limit, defaultLimit), maxLimit)
+	return int64(lines) * int64(nodes+2) * memoryPerLine
+}
+
 // Merge combines the replicated records and events with the pages that the nodes have returned for a request, which it
 // modifies. The result is ordered by time, and has each change once. The cursor doesn't advance for a node that didn't
 // respond, so a later page will contain that node's lines.
@@ -80,7 +90,7 @@ func combine(q query, cursor position, replicated, nodes []client.AuditPage) cli
 
 	slices.SortStableFunc(merged.Lines, compareTimes)
 	if !q.follow && len(merged.Lines) > q.limit {
-		merged.Lines = lastLines(merged.Lines, q.limit)
+		merged.Lines = slices.Clone(lastLines(merged.Lines, q.limit)) // The copy lets the older lines be freed.
 		merged.More = true
 	}
 
