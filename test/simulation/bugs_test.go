@@ -181,6 +181,9 @@ var bugs = []bug{
 	{"pusher-is-promised-a-deleted-image", []edit{
 		{"images/manifests_confirm.go", "if fate == fsm.FateRemoved {", "if false {"},
 	}},
+	{"refused-upload-keeps-its-space", []edit{
+		{"images/blobs_room.go", "if u.Size() > negligibleUpload {", "if false {"},
+	}},
 	{"write-quorum-is-at-most-two", []edit{
 		{"blobsync/placement/quorum.go", "len(replicas) >= l.Quorum()", "len(replicas) >= min(2, l.Quorum())"},
 	}},

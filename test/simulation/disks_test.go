@@ -3,6 +3,7 @@ package simulation
 import (
 	"bytes"
 	"errors"
+	"io"
 	"io/fs"
 	"net/http"
 	"os"
@@ -274,4 +275,43 @@ func leaveForeignFiles(s *simulation) bool {
 		s.must("find a file that Pier doesn't own", os.Remove(file))
 	}
 	return true
+}
+
+// pushOversizedLayer streams a layer for which no disk has room, without declaring its length. The upload must fail,
+// and must not keep the space that other pushes need.
+func pushOversizedLayer(s *simulation) bool {
+	const room = 20 << 20
+
+	// An upload waits for the nodes that copy it, so with a throttled node the client might give up first.
+	if slices.ContainsFunc(s.nodes, (*node).isThrottled) {
+		return false
+	}
+
+	for _, x := range s.nodes {
+		usage, err := x.Blobs().Usage()
+		s.must("measure a disk", err)
+		x.Disk.Fill(usage.Reserve + room)
+	}
+	s.hub.cached = nil // A disk that is almost full may evict cached images.
+
+	via := s.anyNode()
+	location, err := via.registry.StartUpload("model")
+	s.must("start an upload", err)
+
+	layer := io.MultiReader(bytes.NewReader(make([]byte, 2*room))) // The wrapper hides the length.
+	response, _, err := via.registry.Send(s.t.Context(), http.MethodPatch, location.String(), layer)
+	s.must("stream an oversized layer to "+via.Name, err)
+	if response.StatusCode != http.StatusRequestEntityTooLarge {
+		s.failf("%s answered a layer that doesn't fit with status %d, want 413", via, response.StatusCode)
+	}
+
+	s.sleep(noticeTime)
+	for _, x := range s.nodes {
+		if size := x.Blobs().Uploads.TotalBytes(); size > room/4 {
+			s.failf("%s keeps %d bytes of a layer that doesn't fit, want that space back", x, size)
+		}
+	}
+
+	s.must("push after a layer that didn't fit", s.push(s.anyNode(), s.nextImage()))
+	return freeDisks(s)
 }

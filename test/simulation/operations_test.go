@@ -161,6 +161,7 @@ var scenarios = []operation{
 	{"hang-disk", 1, hangDisk},
 	{"unwritable-disk", 1, refuseWrites},
 	{"foreign-files", 1, leaveForeignFiles},
+	{"oversized-layer", 1, pushOversizedLayer},
 	{"too-few-disks", 1, pushWithTooFewDisks},
 	{"one-zone", 2, pushToOneZone},
 
