@@ -92,10 +92,26 @@ func (s *simulation) removeRequest(x *node) stopRequest {
 	s.allowEvictionIfOutOfSpace()
 
 	via := pick(s, others)
-	return stopRequest{
-		ask:      func() error { return call(s, via, client.RemoveNode, client.RemoveRequest{Node: x.ID()}) },
-		carryOut: func() { s.destroy(x) },
+	id := x.ID()
+
+	ask := func() error {
+		err := call(s, via, client.RemoveNode, client.RemoveRequest{Node: id})
+
+		// The call waits for the removed node's lease, and the node that serves it may leave the cluster meanwhile.
+		if err != nil && !isRefusal(err) && isRemoved(id, without(others, via)) {
+			return nil
+		}
+		return err
 	}
+	return stopRequest{ask: ask, carryOut: func() { s.destroy(x) }}
+}
+
+// isRemoved reports whether the status of one of the witnesses no longer lists the node with the given ID.
+func isRemoved(id string, witnesses []*node) bool {
+	return slices.ContainsFunc(witnesses, func(witness *node) bool {
+		status, err := query(witness, client.GetStatus, client.None{})
+		return err == nil && !slices.ContainsFunc(status.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
+	})
 }
 
 // canShrink reports whether pushes would still wait for minWriteQuorum replicas without a node, as the checks assume.
