@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/internal/model"
 )
 
 // The operations in this file test Pier's claims about fault tolerance, by killing the nodes that it says can fail.
@@ -40,7 +41,11 @@ func (s *simulation) loseNodes(status client.Status, limit int) bool {
 		return false
 	}
 
-	s.crashAndCheckTolerance(s.mostNeededFirst()[:count], count <= status.CanFail, count <= status.LayersCanFail)
+	s.crashAndCheckTolerance(s.mostNeededFirst()[:count], tolerance{
+		pushes: count <= status.CanFail,
+		pulls:  count <= status.PullsCanFail,
+		layers: count <= status.LayersCanFail,
+	})
 	return true
 }
 
@@ -63,41 +68,69 @@ func loseToleratedZone(s *simulation) bool {
 	repairNetwork(s)
 	status := s.status(s.anyNode())
 
-	tolerated := filter(status.Zones, func(z client.ZoneStatus) bool { return z.PushesSurvive || z.PullsSurvive })
+	tolerated := filter(status.Zones, func(z client.ZoneStatus) bool { return z.PushesSurvive || z.LayersSurvive })
 	if len(tolerated) == 0 {
 		s.loseNodes(status, len(s.nodes))
 		return false
 	}
 	zone := slices.MaxFunc(shuffled(s, tolerated), func(a, b client.ZoneStatus) int { return a.Nodes - b.Nodes })
-	s.notef("without zone %s: pushes_survive=%t pulls_survive=%t", zone.Name, zone.PushesSurvive, zone.PullsSurvive)
+	s.notef("without zone %s: pushes_survive=%t pulls_survive=%t layers_survive=%t",
+		zone.Name, zone.PushesSurvive, zone.PullsSurvive, zone.LayersSurvive)
 
 	victims := filter(s.running(), func(x *node) bool {
 		return slices.ContainsFunc(status.Nodes, func(member client.NodeStatus) bool {
 			return member.ID == x.ID() && member.Zone == zone.Name
 		})
 	})
-	s.crashAndCheckTolerance(victims, zone.PushesSurvive, zone.PullsSurvive)
+	s.crashAndCheckTolerance(victims, tolerance{
+		pushes: zone.PushesSurvive,
+		pulls:  zone.PullsSurvive,
+		layers: zone.LayersSurvive,
+	})
 	return true
 }
 
+// tolerance says what the status promises to survive a failure. If only the layers do, pulls need the operator's word.
+type tolerance struct{ pushes, pulls, layers bool }
+
 // crashAndCheckTolerance kills nodes, and checks that pushes and pulls survive as promised. If both were promised, it
 // also erases the nodes' disks. Otherwise it restarts the nodes.
-func (s *simulation) crashAndCheckTolerance(victims []*node, pushesSurvive, pullsSurvive bool) {
+func (s *simulation) crashAndCheckTolerance(victims []*node, survives tolerance) {
 	s.crash(victims...)
 
 	const when = "after a failure that the status said was tolerated"
-	if pullsSurvive {
-		s.requirePulls(s.promisedImages(), when)
+	if survives.layers {
+		// Until the leases have ended, pulls by digest would work even without a quorum.
+		s.sleep(pick(s, []time.Duration{0, model.LeaseTime}))
+
+		if survives.pulls {
+			s.requirePulls(s.promisedImages(), when)
+		} else {
+			s.whileServingStale(func() { s.requirePulls(s.promisedImages(), when) })
+		}
 	}
-	if pushesSurvive {
+	if survives.pushes {
 		s.requirePushes(when)
 	}
 
-	if pushesSurvive && pullsSurvive {
+	if survives.pushes && survives.layers {
 		s.destroy(victims...)
 	} else {
 		s.boot(victims...)
 	}
+}
+
+// whileServingStale lets all running nodes serve pulls without a quorum while check runs.
+func (s *simulation) whileServingStale(check func()) {
+	tell := func(request client.ServeStaleRequest) {
+		for _, x := range s.running() {
+			s.notef("serve-stale end=%t on %s: %s", request.End, x, outcome(errorOf(query(x, client.ServeStale, request))))
+		}
+	}
+
+	tell(client.ServeStaleRequest{})
+	defer tell(client.ServeStaleRequest{End: true})
+	check()
 }
 
 // loseNodeAfterRemoval acts like a script that replaces machines: it removes a node, and destroys the next one the
