@@ -84,12 +84,15 @@ func (m *movingTag) moveWhileCutOff(sick string) {
 	ctx, cancel := context.WithCancel(m.t.Context())
 	defer cancel()
 
+	report := func(err error) {
+		if err != nil && ctx.Err() == nil {
+			m.t.Logf("in the turn of %s: %v", sick, err)
+		}
+	}
 	repeat := func(request func() error) {
 		clients.Go(func() {
 			for pause := time.Tick(200 * time.Millisecond); ctx.Err() == nil; <-pause {
-				if err := request(); err != nil && ctx.Err() == nil {
-					m.t.Logf("in the turn of %s: %v", sick, err)
-				}
+				report(request())
 			}
 		})
 	}
@@ -101,6 +104,16 @@ func (m *movingTag) moveWhileCutOff(sick string) {
 	m.awaitPulls()
 
 	defer dropInput(m.t, sick, "dport", "sport")()
+
+	// The repeated pulls may be waiting at the sick node since before the tag last moved, so they can't get an old image.
+	// These begin as soon as that node's tag is outdated, while clients are still sent to it.
+	m.awaitMove()
+	var latePulls sync.WaitGroup
+	for _, address := range []string{byIP, byProxy, byProxy, byProxy} {
+		latePulls.Go(func() { report(m.pull(ctx, address)) })
+	}
+	latePulls.Wait()
+
 	wait.Until(m.t, time.Minute, sick+" fails its probe for pulls", func() error {
 		if _, err := runOn(sick, "pier", "health"); err == nil {
 			return errors.New("the node is ready")
@@ -165,6 +178,23 @@ func (m *movingTag) pull(ctx context.Context, address string) error {
 		m.t.Errorf("Docker pulled image %d (%s) from %s, want %d or a later one", got, digest, address, oldest)
 	}
 	return nil
+}
+
+// awaitMove waits until a push that begins after this call has been acknowledged.
+func (m *movingTag) awaitMove() {
+	m.mu.Lock()
+	begun := len(m.versions)
+	m.mu.Unlock()
+
+	wait.Until(m.t, time.Minute, "the tag moves", func() error {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+
+		if m.acknowledged <= begun {
+			return fmt.Errorf("image %d is the last acknowledged one, want a later one than %d", m.acknowledged, begun)
+		}
+		return nil
+	})
 }
 
 // awaitPulls waits until three more pulls have succeeded through each address.
