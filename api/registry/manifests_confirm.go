@@ -21,6 +21,9 @@ import (
 //   - oras-go 2.7 sends the same request by digest to look a manifest up and before a push. When it copies to a tag or
 //     a digest, it pushes the top manifest whatever the answer was.
 //   - Docker's classic image store, Podman and skopeo always push the manifest, and check each layer.
+//
+// regclient 0.11, the library of regctl, asks for the push scope only after its HEAD request, whatever it intends.
+// It copies from a digest and deletes one without a HEAD request, so it can still do both if that request is refused.
 
 // intent says why a client asks whether a manifest exists. The values are those of model.HeaderPushing.
 type intent string
@@ -87,7 +90,7 @@ func intentOf(r *http.Request, rt route, token httpguard.TokenPurpose) intent {
 	}
 
 	switch {
-	case token.Pushes:
+	case token.Pushes, strings.HasPrefix(r.UserAgent(), "regclient/"):
 		return pushing
 	case token.HasToken:
 		return lookingUp

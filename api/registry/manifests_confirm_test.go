@@ -13,6 +13,7 @@ func TestPushersAreToldFromPullers(t *testing.T) {
 	const (
 		crane          = "crane/0.22.1 go-containerregistry/0.22.1"
 		oras           = "oras/1.3.6"
+		regctl         = "regclient/regctl (v0.11.7)"
 		containerdPush = oci.TypeOCIIndex + ", */*"
 		containerdPull = oci.TypeDockerManifest + ", " + oci.TypeDockerList + ", " + oci.TypeOCIManifest + ", " +
 			oci.TypeOCIIndex + ", */*"
@@ -38,6 +39,8 @@ func TestPushersAreToldFromPullers(t *testing.T) {
 		"oras cp":                  {agent: oras, token: push, want: pushing},
 		"oras attach to a tag":     {agent: oras, token: push, route: route{tag: "1"}, want: lookingUp},
 		"oras manifest delete":     {agent: oras, token: deletion, want: lookingUp},
+		"regctl with a pull token": {agent: regctl, token: pull, want: pushing},
+		"regctl without a token":   {agent: regctl, want: pushing},
 		"a request to a mirror":    {agent: crane, route: route{ns: "docker.io"}, want: lookingUp},
 		"a relayed lookup":         {agent: crane, declared: "false", want: lookingUp},
 		"a relayed or stated push": {declared: "true", want: pushing},
