@@ -109,9 +109,12 @@ func (l *Leases) renew(ctx context.Context, caller propose.Caller, use fsm.Use) 
 		return nil
 	}
 
-	_, err = l.log.Propose(ctx, fsm.Renew{Uses: []fsm.Use{use}})
-	if err != nil && !errors.Is(err, model.ErrUnavailable) {
-		return err
+	// Once the quorum is lost, the attempt would only delay each request until it times out.
+	if l.log.Leaderless() < propose.ElectionTimeout {
+		_, err = l.log.Propose(ctx, fsm.Renew{Uses: []fsm.Use{use}})
+		if err != nil && !errors.Is(err, model.ErrUnavailable) {
+			return err
+		}
 	}
 
 	// The content may have been removed just before the renewal, so check that it still exists.
