@@ -106,11 +106,14 @@ func (s *simulation) removeRequest(x *node) stopRequest {
 	return stopRequest{ask: ask, carryOut: func() { s.destroy(x) }}
 }
 
-// isRemoved reports whether the status of one of the witnesses no longer lists the node with the given ID.
+// isRemoved reports whether the status of one of the witnesses no longer lists the node with the given ID. Only a
+// status with a leader counts, because a node that hasn't joined yet lists no other members.
 func isRemoved(id string, witnesses []*node) bool {
 	return slices.ContainsFunc(witnesses, func(witness *node) bool {
 		status, err := query(witness, client.GetStatus, client.None{})
-		return err == nil && !slices.ContainsFunc(status.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
+		hasLeader := slices.ContainsFunc(status.Nodes, func(n client.NodeStatus) bool { return n.Role == "leader" })
+		isListed := slices.ContainsFunc(status.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
+		return err == nil && hasLeader && !isListed
 	})
 }
 
