@@ -46,7 +46,6 @@ type NodeStats struct {
 	StateInstalls uint64 // how many snapshots from other nodes were installed
 	StateChecked  bool   // whether the state file has passed its check since the start
 	StateDamaged  bool   // whether the state is damaged, halted or disputed
-	StateCompared bool   // whether the cluster has the command level that comparing states requires
 	StateAgreed   time.Time
 	RaftRole      string // "leader", "voter" or "nonvoter"
 	RaftVoting    bool   // the node is a voter and currently takes part in elections

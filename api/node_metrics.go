@@ -46,11 +46,10 @@ func collectCluster(out metricWriter, stats NodeStats) {
 		"1 once the state file has passed its check, which may run in the background after a start.")
 	out.boolean("pier_state_damaged", stats.StateDamaged,
 		"1 if the node's state is damaged or halted, or differs from a voter's state while no majority agrees.")
-	if stats.StateCompared {
-		agreed := max(0, stats.StateAgreed.Unix())
-		out.gauge("pier_state_last_agreement_timestamp_seconds", float64(agreed),
-			"When a majority last had the same state as the node; 0 after a start, absent until finalization.")
-	}
+
+	agreed := max(0, stats.StateAgreed.Unix())
+	out.gauge("pier_state_last_agreement_timestamp_seconds", float64(agreed),
+		"When a majority last had the same state as the node; 0 after a start.")
 
 	out.gauge("pier_cluster_nodes", float64(stats.Nodes), "Members of the cluster.")
 	out.gauge("pier_cluster_voters", float64(stats.Voters), "Members of the cluster that have a vote.")

@@ -51,7 +51,6 @@ func New(cfg Config, state State, records Metadata, replicas ReplicaChecker) (*C
 	n := &node{cfg: cfg, state: state, records: records, started: time.Now(), ready: make(chan struct{})}
 	n.prober.node = n
 	n.log.logger = cfg.Logger
-	n.upgraded = n.hasLegacyMember()
 
 	c := &Cluster{node: n, forwarder: &forwarder{n}}
 	n.rotator = newRotator(c)

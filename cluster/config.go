@@ -99,8 +99,8 @@ type Metadata interface {
 	RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool)
 
 	// RecordFlags records a node's replication flags, which may initialize or change the cluster's replication
-	// settings. upgraded is true if the cluster previously ran version 0.1.0.
-	RecordFlags(ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool) error
+	// settings.
+	RecordFlags(ctx context.Context, id model.NodeID, flags model.ReplicationOptions) error
 }
 
 // ReplicaChecker finds out which nodes have replicas of the blobs.

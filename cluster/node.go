@@ -30,7 +30,6 @@ type node struct {
 	id        model.NodeID
 	advertise string // the address at which other nodes reach this node's cluster port
 	started   time.Time
-	upgraded  bool // whether any member, including this node, was recorded with version 0.1.0 at startup
 	rewound   bool // whether the state had lost entries at startup; see IsReplaying
 
 	state    State

@@ -118,7 +118,7 @@ func (n *node) publishFlags(ctx context.Context) error {
 	var logged []IgnoredFlag
 	for {
 		if n.mustRecordFlags() {
-			if err := n.records.RecordFlags(ctx, n.id, n.cfg.ReplicationFlags, n.upgraded); err != nil {
+			if err := n.records.RecordFlags(ctx, n.id, n.cfg.ReplicationFlags); err != nil {
 				n.cfg.Logger.Debug("can't record this node's replication flags yet", "err", err)
 			}
 		}
@@ -153,7 +153,7 @@ func (n *node) mustRecordFlags() bool {
 
 	// A node that replaces a member waits until that member is removed. The old member's flags would otherwise still
 	// count, and could hide that all current nodes agree.
-	if n.hasLegacyMember() || n.hasPredecessor() || n.identity.isRemoved() {
+	if n.hasPredecessor() || n.identity.isRemoved() {
 		return false
 	}
 
@@ -164,10 +164,4 @@ func (n *node) mustRecordFlags() bool {
 		return !found
 	})
 	return !upToDate || !othersAreMissing
-}
-
-// hasLegacyMember reports whether a member last started with version 0.1.0.
-func (n *node) hasLegacyMember() bool {
-	records, _ := n.records.Nodes() // The state logs why it can't be read.
-	return slices.ContainsFunc(records, func(record model.Node) bool { return record.Level == 1 })
 }

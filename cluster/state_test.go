@@ -433,7 +433,7 @@ func (r *mapRecords) RecordedFlags(model.NodeID) (model.ReplicationOptions, bool
 	return model.ReplicationOptions{}, false
 }
 
-func (r *mapRecords) RecordFlags(context.Context, model.NodeID, model.ReplicationOptions, bool) error {
+func (r *mapRecords) RecordFlags(context.Context, model.NodeID, model.ReplicationOptions) error {
 	return errors.ErrUnsupported
 }
 

@@ -84,9 +84,9 @@ func (cmd PutPrincipal) Level() int { return levelOfGrants(cmd.Grants...) }
 
 func levelOfGrants(grants ...Grant) int {
 	if slices.ContainsFunc(grants, func(g Grant) bool { return g.Right == "owner" || g.Right == "scan" }) {
-		return 2
+		return levelNamespaces
 	}
-	return 1
+	return levelFirst
 }
 
 // delegationName hashes the key of a grant, which isn't a valid document name.

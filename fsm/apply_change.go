@@ -232,7 +232,7 @@ func (c *change) closeRepos() {
 			continue
 		}
 
-		if open.now.isEmpty() && storedLevel(c.tx) >= 3 {
+		if open.now.isEmpty() && storedLevel(c.tx) >= levelAccounting {
 			open.now.Bytes = 0 // Only the texts are left, which are removed with the repository.
 		}
 

@@ -15,7 +15,7 @@ type writer struct {
 
 	// checksumChange is what the writes so far add to the state's checksum.
 	checksumChange uint64
-	// startsChecksum is true if the checksum must be computed from scratch, as when the state reaches ChecksumLevel.
+	// startsChecksum is true if the checksum must be computed from scratch, as when the state reaches levelAccounting.
 	startsChecksum bool
 }
 

@@ -65,7 +65,7 @@ type Audited struct {
 }
 
 // Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (cmd Audited) Level() int { return max(2, LevelOf(cmd.Command)) }
+func (cmd Audited) Level() int { return max(levelNamespaces, LevelOf(cmd.Command)) }
 
 // Unwrap returns the command inside any Audited, Guarded and Restricted wrappers. It returns nil for a record without a
 // command.
@@ -161,7 +161,7 @@ func (c *change) markEventsAudited(first uint64) {
 		return
 	}
 	c.put(tableAudit, auditKey(auditEvents, number(c.lastEvent)), number(first))
-	if storedLevel(c.tx) >= 3 {
+	if storedLevel(c.tx) >= levelAccounting {
 		return
 	}
 

@@ -14,7 +14,7 @@ func isUnchecked(tx *bolt.Tx, h hash) bool { return readNumber(tx, uncheckedKey(
 
 // doubtObject keeps a blob that was uploaded again on the disks, until ConfirmObject vouches for its object (rule 8).
 func (c *change) doubtObject(h hash) {
-	if storedLevel(c.tx) >= 4 && c.objectOf(h).Status == model.ObjectStored {
+	if storedLevel(c.tx) >= levelLogins && c.objectOf(h).Status == model.ObjectStored {
 		c.putNumber(uncheckedKey(h), c.index)
 	}
 }

@@ -41,8 +41,15 @@ type nodeFlags struct {
 type RecordFlags struct {
 	ID    model.NodeID
 	Flags model.ReplicationOptions
-	// Upgraded is true if the node has seen a member that runs version 0.1.0.
+	// Upgraded is the result of State.PredatesReplication at the node's start.
 	Upgraded bool
+}
+
+// PredatesReplication reports whether a node last ran version 0.1.0, which stored no replication settings. Each node
+// then followed its own flags.
+func (s *State) PredatesReplication() bool {
+	nodes, _ := s.Nodes() // The state logs why it can't be read.
+	return hasNodeBelow(nodes, levelNamespaces)
 }
 
 func (r RecordFlags) apply(c *change) (Result, error) {
@@ -230,7 +237,7 @@ func (s *State) readReplication() replicationRecord {
 }
 
 // Replication returns the cluster's number of replicas and write quorum. decided is false if the cluster hasn't settled
-// on them yet, which is the case just after it was created and during an upgrade from version 0.1.0.
+// on them yet, which is the case just after it was created, or migrated from level 1.
 func (s *State) Replication() (settings model.Replication, decided bool) {
 	record := s.readReplication()
 	return record.Settings, record.Decided

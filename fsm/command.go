@@ -66,11 +66,11 @@ var commandTable = []commandRow{
 	13:  {Hold{}, 1, ungated, routine},
 	14:  {PutPolicy{}, 1, ungated, ordinary},
 	15:  {DeletePolicy{}, 1, ungated, ordinary},
-	16:  {BootNode{}, 1, ungated, PartOfBoot},
-	17:  {ForgetNode{}, 1, ungated, ordinary},
-	18:  {MarkNode{}, 1, ungated, ordinary},
-	19:  {CreateInvite{}, 1, ungated, ordinary},
-	20:  {RedeemInvite{}, 1, ungated, ordinary},
+	16:  {BootNode{}, 1, ungated, PartOfBoot | Membership},
+	17:  {ForgetNode{}, 1, ungated, Membership},
+	18:  {MarkNode{}, 1, ungated, Membership},
+	19:  {CreateInvite{}, 1, ungated, Membership},
+	20:  {RedeemInvite{}, 1, ungated, Membership},
 	21:  {SetSetting{}, 1, ungated, ordinary},
 	22:  {PutPrincipal{}, 1, ungated, ordinary},
 	23:  {DeletePrincipal{}, 1, ungated, Revokes},
@@ -84,7 +84,7 @@ var commandTable = []commandRow{
 	41:  {CopyManifest{}, 1, gated, Cheap | FromUpstream | NeedsClusterSpace},
 	42:  {CopyBlob{}, 1, gated, Cheap | FromUpstream | NeedsClusterSpace},
 	43:  {EvictBlobs{}, 1, ungated, ordinary},
-	44:  {SeparateMirrorQuotas{}, 2, ungated, ordinary},
+	44:  {SeparateMirrorQuotas{}, 2, ungated, PartOfBoot},
 	50:  {ImportManifest{}, 2, gated, Push},
 	51:  {SweepBatch{}, 2, ungated, routine},
 	60:  {RecordFlags{}, 2, ungated, ordinary},
@@ -95,7 +95,7 @@ var commandTable = []commandRow{
 	75:  {AddDocument{}, 2, ungated, ordinary},
 	76:  {PauseWebhook{}, 2, ungated, ordinary},
 	80:  {EditPolicy{}, 2, ungated, ordinary},
-	91:  {AuditMembers{}, 2, ungated, ordinary},
+	91:  {AuditMembers{}, 2, ungated, Membership},
 	95:  {UndeleteManifest{}, 2, gated, undeletes},
 	96:  {UndeleteTags{}, 2, gated, undeletes},
 	97:  {ChangeGroup{}, 2, ungated, ordinary},
@@ -150,7 +150,8 @@ func indexCommands(table []commandRow) (numbered, map[reflect.Type]commandRow) {
 // cluster has reached, and must pass the Gate, which refuses it.
 func rowOf(cmd Command) commandRow {
 	if cmd == nil {
-		return commandRow{level: 1, gate: ungated, traits: routine} // This is the inside of a bare audit record.
+		// This is the inside of a bare audit record, which precedes the removal of a member, for example.
+		return commandRow{level: levelFirst, gate: ungated, traits: routine | Membership}
 	}
 
 	row, isKnown := commandRows[reflect.TypeOf(cmd)]

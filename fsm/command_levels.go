@@ -1,25 +1,67 @@
 package fsm
 
 import (
-	"maps"
 	"reflect"
-	"slices"
-	"strconv"
 
-	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
-
-	"pier/internal/model"
 )
 
-// Level is the version of the command set that this build can apply. A release that adds commands, optional fields or
-// rules increments it. Each node records its level with BootNode when it starts, so that nothing new is used until all
-// members can apply it. The value changes, so guard a feature with the number of its own level instead.
-const Level = 6
+// A command level is a version of the command set and of the rules by which commands are applied. The state stores the
+// level that it has reached. A log entry is always applied by the rules of that level, because those are the rules
+// under which it was acknowledged. levelTable describes each level.
+const (
+	levelFirst      = 1
+	levelNamespaces = 2
+	levelAccounting = 3
+	levelLogins     = 4
+	levelUntagged   = 5
+	levelLeases     = 6
+)
 
-// FirstFinalizedLevel is the lowest level that a cluster reaches only through Finalize. A cluster moves to level 2 as
-// soon as all its members support that level.
-const FirstFinalizedLevel = 3
+const (
+	// MinLevel is the lowest level at which a cluster accepts changes. Older data is migrated to it as soon as all members
+	// can follow, so no code outside this package has to know about the levels below it.
+	MinLevel = levelUntagged
+
+	// Level is the highest level that this build can apply. Each node records it with BootNode when it starts, so that
+	// nothing new is used until all members can apply it. The value changes, so guard a feature with its own level instead.
+	Level = levelLeases
+)
+
+// levelTable has each level's migration, which adds what the earlier levels haven't stored. The migrations run in this
+// order, inside the log entry that raises the level, so all nodes run them on the same state.
+//
+// The comments list the rules that change with each level. commandTable and the `level` tags have its commands and
+// fields. A release that changes any of those adds a row, and a released row never changes.
+var levelTable = [Level + 1]struct{ migrate func(*change) }{
+	// Version 0.1.0.
+	levelFirst: {},
+
+	// Version 0.2.0 adds namespaces, the audit log and the cluster's replication settings. Its migration is the command
+	// SeparateMirrorQuotas, which a state of any later level may still lack.
+	levelNamespaces: {},
+
+	// Version 0.3.0 accounts for everything that the state holds:
+	//   - The state has a checksum.
+	//   - Descriptions and the histories of tags count toward quotas, and scan results may exceed them.
+	//   - Each team has a share of the old events, and the audit log keeps its notes about them.
+	//   - A command removes only part of a long history, and a sweep's budget counts its writes.
+	//   - An attachment that was copied or replaced no longer has its author's authority.
+	//   - A tag that starts with "sha256-" can be immutable.
+	levelAccounting: {migrate: (*change).beginAccounting},
+
+	// Versions 0.4.0 to 0.6.0 keep logins when a provider is edited, lock robots, and exclude tags from patterns:
+	//   - A blob that is uploaded again stays on the disks until its object in the bucket has been confirmed.
+	levelLogins: {},
+
+	// Version 1.0.0-rc.1 adds the keep-untagged rule, and events about new findings:
+	//   - A manifest has a role, and an untagged image has a record of how it became untagged.
+	//   - An untagged image stays for as long as the rule says, and an attachment for as long as its subject.
+	levelUntagged: {migrate: (*change).recordUntaggedImages},
+
+	// Version 1.0.0-rc.2 changes no rule of the state. Its level marks the nodes that need a lease to answer clients.
+	levelLeases: {},
+}
 
 // LevelOf returns the lowest Level at which a node can apply a command. It takes into account the optional fields that
 // the command sets.
@@ -50,35 +92,20 @@ func storedLevel(tx *bolt.Tx) uint64 {
 // unknown command doesn't stop such a version if it starts on this file or on a snapshot of it. It would then ignore
 // the records that it doesn't know, and apply commands by the old rules.
 func (c *change) recordLevel(level int) {
+	if level == levelFirst || uint64(level) <= storedLevel(c.tx) {
+		return
+	}
 	if level > Level {
 		c.noteError(ErrNewerState)
-	}
-
-	if level == 1 || uint64(level) <= storedLevel(c.tx) {
 		return
 	}
 
-	// Computing the checksum again would hide any damage. Either the level or the checksum could be the damaged record.
-	if storedLevel(c.tx) < ChecksumLevel && !c.has(tableMeta, keyChecksum) {
-		c.startsChecksum = level >= ChecksumLevel
-	}
-	if storedLevel(c.tx) < 3 && level >= 3 {
-		c.beginLevel3()
-	}
-	if storedLevel(c.tx) < 5 && level >= 5 {
-		c.beginLevel5()
+	for _, row := range levelTable[storedLevel(c.tx)+1 : level+1] {
+		if row.migrate != nil {
+			row.migrate(c)
+		}
 	}
 	c.putNumber(keyFormat, uint64(level))
-}
-
-// beginLevel3 adds the bookkeeping that earlier levels lack.
-func (c *change) beginLevel3() {
-	sizes := metadataSizes(c.tx)
-	for _, repo := range slices.Sorted(maps.Keys(sizes)) {
-		c.repo(repo).Bytes += sizes[repo]
-	}
-
-	c.putNumber(droppedEventsKey(""), newestOldEvent(c.lastEvent))
 }
 
 // Level returns the command level that the cluster has reached. A version with a lower Level can't open the state. The
@@ -88,67 +115,14 @@ func (s *State) Level() int {
 	return int(level)
 }
 
-// Finalize ends an upgrade by raising the state to the command level To. From then on, the cluster may use the commands
-// and rules of that level, and can't go back to an older version. Propose the result of State.FinalizeCommand.
-type Finalize struct {
-	To int
-
-	// BuildCaches and Statements name the existing manifests that have those roles. Nodes can't read that from their own
-	// copies of the manifests, because one of those may be damaged.
-	BuildCaches []digest.Digest `level:"5"`
-	Statements  []digest.Digest `level:"5"`
+// Accepts reports whether a command may be proposed at the state's level. Until the state is migrated, that holds only
+// for the commands that starting the nodes and changing the members need.
+func (s *State) Accepts(cmd Command) bool {
+	level := max(s.Level(), levelFirst)
+	return LevelOf(cmd) <= level && (level >= MinLevel || TraitsOf(cmd).Has(Membership))
 }
 
-// Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (cmd Finalize) Level() int { return max(cmd.To, FirstFinalizedLevel) }
-
-func (cmd Finalize) apply(c *change) (Result, error) {
-	if storedLevel(c.tx) < UntaggedLevel && cmd.To >= UntaggedLevel {
-		c.storeRoles(cmd)
-	}
-
-	// The level itself is stored by recordLevel, as for any other command.
-	c.del(tableSettings, []byte(SettingFinalizeHour))
-	return Done{}, nil
-}
-
-// SettingFinalizeHour is the cluster setting that holds the cluster hour at which an upgrade is finalized
-// automatically. It is a setting because the previous version must still be able to apply every command.
-const SettingFinalizeHour = "finalize_hour"
-
-// Upgrade describes how far a cluster is from a command level.
-type Upgrade struct {
-	// Pending is true until the state has reached the level.
-	Pending bool
-	// IsNewCluster is true until the first node has recorded its start.
-	IsNewCluster bool
-	// HasOldNodes is true if a node last started with a version that doesn't support the level.
-	HasOldNodes bool
-	// Hour is the current cluster hour.
-	Hour int
-	// FinalizeHour is the value of SettingFinalizeHour. It is valid only if IsScheduled is true.
-	FinalizeHour int
-	IsScheduled  bool
-}
-
-// Upgrade returns the progress of the upgrade to a command level. It fails only if the state can't be read.
-func (s *State) Upgrade(level int) (Upgrade, error) {
-	return s.query(func(tx *bolt.Tx) (Upgrade, error) {
-		settings := tx.Bucket(tableSettings)
-		finalizeHour, parseErr := strconv.Atoi(string(settings.Get([]byte(SettingFinalizeHour))))
-		nodes, err := recordsOf[model.Node](tx, tableNodes, nil)
-
-		// A restore or a recovery forgets the nodes, and with them the evidence of a rollback since the hour was set.
-		isNew := settings.Get([]byte(SettingAccess)) == nil
-		isRestored := len(nodes) == 0 && !isNew
-
-		return Upgrade{
-			Pending:      storedLevel(tx) < uint64(level),
-			IsNewCluster: isNew,
-			HasOldNodes:  slices.ContainsFunc(nodes, func(n model.Node) bool { return n.Level < level }),
-			Hour:         int(readNumber(tx, keyHour)),
-			FinalizeHour: finalizeHour,
-			IsScheduled:  parseErr == nil && !isRestored,
-		}, err
-	})
+// AwaitsFinalization reports whether a command belongs to an upgrade that hasn't been finalized.
+func (s *State) AwaitsFinalization(cmd Command) bool {
+	return LevelOf(cmd) > max(s.Level(), MinLevel)
 }

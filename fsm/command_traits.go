@@ -34,6 +34,10 @@ const (
 	// CommandID, because a node with a restored disk would reuse its earlier IDs until its start is recorded.
 	PartOfBoot
 
+	// Membership marks a command that starting the nodes or changing the members needs. A state accepts no others until
+	// it is migrated, which may first need the removal of a dead member.
+	Membership
+
 	// FromUpstream marks a command that stores an upstream's content. No client waits for it, so the Gate checks its
 	// rules again if the command is held up.
 	FromUpstream
@@ -98,7 +102,9 @@ func (cmd DeleteTags) traitsOfFields() Traits {
 func (cmd SetSetting) traitsOfFields() Traits {
 	switch cmd.Key {
 	case SettingFinalizeHour:
-		return PartOfBoot
+		return PartOfBoot | Membership
+	case SettingClusterID:
+		return Membership
 	case SettingAccess:
 		return revokesIf(cmd.Value != AccessOpen)
 	}

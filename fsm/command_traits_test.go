@@ -90,7 +90,7 @@ func TestTraitsOfFieldsAndWrappers(t *testing.T) {
 	}{
 		{DeleteTags{Tags: make([]TagAt, 1)}, deletion | Cheap},
 		{DeleteTags{Tags: make([]TagAt, 2)}, deletion},
-		{SetSetting{Key: SettingFinalizeHour}, PartOfBoot},
+		{SetSetting{Key: SettingFinalizeHour}, PartOfBoot | Membership},
 		{SetSetting{Key: SettingAccess, Value: AccessOn}, Revokes},
 		{SetSetting{Key: SettingAccess, Value: AccessOpen}, WaitsForAllNodes},
 		{SetSetting{Key: "other"}, ordinary},
@@ -116,7 +116,7 @@ func TestTraitsOfFieldsAndWrappers(t *testing.T) {
 		{Restricted{Command: RenameRepository{}}, removesTags | Revokes | AddsContent | NeedsNoSpace},
 		{Guarded{Command: Finalize{}}, ordinary},
 		{Audited{Command: Finalize{}}, ordinary},
-		{Audited{}, routine},
+		{Audited{}, routine | Membership},
 	} {
 		if got := TraitsOf(c.cmd); got != c.want {
 			t.Errorf("traits of %s%+v = %b, want %b", reflect.TypeOf(c.cmd).Name(), c.cmd, got, c.want)

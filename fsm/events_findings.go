@@ -10,17 +10,6 @@ import (
 	"pier/internal/oci"
 )
 
-// FindingsLevel is the command level that introduced EventVulnerable.
-const FindingsLevel = 5
-
-// EventTypesAt returns the types of events that a cluster with the given command level records.
-func EventTypesAt(level int) []string {
-	if level >= FindingsLevel {
-		return EventTypes
-	}
-	return slices.DeleteFunc(slices.Clone(EventTypes), func(name string) bool { return name == EventVulnerable })
-}
-
 // NewFindings describes what a scan report adds to the earlier reports of an image. The state can't read reports, so
 // the node that receives one works this out, and the command that stores the report also records the event.
 type NewFindings struct {

@@ -38,7 +38,7 @@ type EventRange struct {
 func eventRange(tx *bolt.Tx, after uint64) EventRange {
 	stored := EventRange{Last: readNumber(tx, keyLastEvent)}
 
-	if storedLevel(tx) < 3 {
+	if storedLevel(tx) < levelAccounting {
 		stored.dropped = map[pattern.Namespace]uint64{"": newestOldEvent(stored.Last)}
 	} else if after < newestOldEvent(stored.Last) {
 		stored.dropped = droppedEvents(tx)
@@ -91,7 +91,7 @@ func (s *State) CountDiscardedEvents(after, through uint64) (uint64, error) {
 func (c *change) trimEvents() {
 	switch {
 	case c.lastEvent <= MaxEvents:
-	case storedLevel(c.tx) < 3:
+	case storedLevel(c.tx) < levelAccounting:
 		c.del(tableEvents, number(newestOldEvent(c.lastEvent)))
 	case c.lastEvent%trimInterval == 0:
 		c.trimBusiestTeams()

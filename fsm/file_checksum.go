@@ -19,9 +19,6 @@ import (
 // the writes or on the file's layout, and a write can update it without reading any other record. The checksum is part
 // of the file format, so a release that computes it differently must store it under another key.
 
-// ChecksumLevel is the command level from which the state has a checksum. Older versions wouldn't keep it up to date.
-const ChecksumLevel = 3
-
 // ErrChecksum is the reason in a *boltfile.DamagedError if the file's pages are well-formed, but a record has changed.
 var ErrChecksum = errors.New("its records don't match its checksum")
 
@@ -77,7 +74,7 @@ func checkChecksum(ctx context.Context, path string, tx *bolt.Tx) error {
 
 	// Either the level or the checksum could be the damaged record, so each of them is enough to require the check.
 	level := storedLevel(tx)
-	needsChecksum := level >= ChecksumLevel && level <= Level
+	needsChecksum := level >= levelAccounting && level <= Level
 	if !needsChecksum && valueOf(tx, tableMeta, keyChecksum) == nil {
 		return nil
 	}
@@ -100,7 +97,7 @@ func checkRecords(ctx context.Context, db *bolt.DB) error {
 // storeChecksum brings the stored checksum up to date. It must follow all other writes of the transaction, and returns
 // the transaction's first error.
 func (w *writer) storeChecksum() error {
-	if w.err != nil || storedLevel(w.tx) < ChecksumLevel {
+	if w.err != nil || storedLevel(w.tx) < levelAccounting {
 		return w.err
 	}
 
@@ -131,7 +128,7 @@ func (a *applier) recordChecksum() {
 	defer history.mu.Unlock()
 
 	_ = a.view(func(tx *bolt.Tx) error {
-		if storedLevel(tx) >= ChecksumLevel {
+		if storedLevel(tx) >= levelAccounting {
 			history.recent = append(history.recent, model.StateChecksum{
 				Index: readNumber(tx, keyApplied),
 				Term:  readNumber(tx, keyTerm),

@@ -28,7 +28,7 @@ func TestChecksumIsPinned(t *testing.T) {
 
 // openFinalized returns a state with a checksum, an image, a large README, and a setting whose value is "intact".
 func openFinalized(t *testing.T) *Machine {
-	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), ChecksumLevel-1)
+	s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), levelAccounting-1)
 	configure(s)
 	push(t, s, "app", []int{1}, "", "latest")
 
@@ -86,12 +86,12 @@ func TestFinalizeHidesNoDamage(t *testing.T) {
 	cases := map[string]struct{ table, text string }{
 		"in a setting":               {"settings", "intact"},
 		"in the key of the checksum": {"meta", "checksum"},
-		"that lowers the level":      {"meta", "format" + string(number(ChecksumLevel))},
+		"that lowers the level":      {"meta", "format" + string(number(levelAccounting))},
 	}
 
 	for name, damage := range cases {
 		t.Run(name, func(t *testing.T) {
-			s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), ChecksumLevel)
+			s := openAtLevel(t, filepath.Join(t.TempDir(), "state.db"), levelAccounting)
 			must(t, s, SetSetting{Key: "key", Value: "intact"})
 
 			statefile.Flip(t, s.cfg.Path, damage.table, damage.text, 1)

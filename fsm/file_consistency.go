@@ -174,7 +174,7 @@ func (c *checker) has(table, k []byte) bool { return c.tx.Bucket(table).Get(k) !
 // repository's record with all counts at zero, so that the later steps can recount its items.
 func (c *checker) names() error {
 	var metadata map[repoID]int64
-	if storedLevel(c.tx) >= 3 {
+	if storedLevel(c.tx) >= levelAccounting {
 		metadata = metadataSizes(c.tx)
 	}
 
@@ -590,7 +590,7 @@ func (c *checker) needsLease(it item) bool {
 
 // hasSubject reports whether an item is an attachment that gets a lease when its subject is removed.
 func (c *checker) hasSubject(it item) bool {
-	if it.kind != kindManifest || storedLevel(c.tx) < UntaggedLevel {
+	if it.kind != kindManifest || storedLevel(c.tx) < levelUntagged {
 		return false
 	}
 

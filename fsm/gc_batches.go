@@ -144,7 +144,7 @@ func (cmd SweepBatch) remove(c *change, repos map[repoID]bool) SweepBatchResult 
 
 		writesBefore := c.writes
 		cost, gone := c.expire(it, c.weighBudget(it, budget), cmd.Sweep.modeFor(c.tx, it))
-		if storedLevel(c.tx) >= 3 {
+		if storedLevel(c.tx) >= levelAccounting {
 			// An item takes its history along, and may revoke the leases of thousands of referrers.
 			cost = max(cost, (c.writes-writesBefore)/writesPerRemoval)
 		}

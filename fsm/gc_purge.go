@@ -115,7 +115,7 @@ func (c *change) revokeKeptPlatforms(repo repoID, index manifestRecord) {
 			c.noteUntagged(it, IndexRemoved, "")
 			c.revoke(it)
 		}
-		if storedLevel(c.tx) >= UntaggedLevel && isRevoked(c.tx, it) {
+		if storedLevel(c.tx) >= levelUntagged && isRevoked(c.tx, it) {
 			c.uncoverContents(it)
 		}
 	}

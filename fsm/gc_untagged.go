@@ -18,9 +18,6 @@ import (
 // has no lease, so no sweep reads it again. WakeUntagged gives it a new lease shortly before the rule's time is over.
 // DESIGN.md gives the reasons.
 
-// UntaggedLevel is the command level from which the keep-untagged rule applies.
-const UntaggedLevel = 5
-
 // Cause says how an image came to be untagged. The values are stored, so they never change.
 type Cause uint8
 
@@ -148,7 +145,7 @@ func (c *change) noteLostTag(it item, tag oci.Tag, cause Cause) {
 
 // noteStored updates the records after a manifest has been pushed or restored with the given tags.
 func (c *change) noteStored(it item, tags []oci.Tag) {
-	if storedLevel(c.tx) < UntaggedLevel {
+	if storedLevel(c.tx) < levelUntagged {
 		return
 	}
 
@@ -244,7 +241,7 @@ func isAttachment(manifest manifestRecord) bool {
 
 // noteUntagged records that a manifest has become untagged just now.
 func (c *change) noteUntagged(it item, cause Cause, tag oci.Tag) {
-	if storedLevel(c.tx) >= UntaggedLevel {
+	if storedLevel(c.tx) >= levelUntagged {
 		c.storeUntagged(it, untaggedRecord{Cause: cause, Tag: tag})
 	}
 }

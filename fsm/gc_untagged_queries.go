@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -31,12 +32,15 @@ type Untagged struct {
 
 // UntaggedByTime examines up to limit records of a repository, and returns the untagged images among them, the most
 // recently untagged first. An image that an index lists counts only if the rule covers the image itself, and no tag
-// leads to it. To continue, pass next as after, until next is empty; a position can contain any bytes. The list is
-// empty below UntaggedLevel. UntaggedByTime fails only if the state can't be read.
+// leads to it. To continue, pass next as after, until next is empty; a position can contain any bytes.
+// UntaggedByTime fails if the state can't be read, and with the error of model.NotMigrated until it has those records.
 func (s *State) UntaggedByTime(name oci.Repo, after string, limit int) (images []Untagged, next string, err error) {
 	err = s.applier.view(func(tx *bolt.Tx) error {
-		r := newRemovals(tx, findRepo(tx, name))
+		if storedLevel(tx) < MinLevel {
+			return model.NotMigrated("")
+		}
 
+		r := newRemovals(tx, findRepo(tx, name))
 		positions, more := page[string](tx, tableUntaggedOrder, r.id.key(), after, limit)
 		for _, position := range positions {
 			it := manifestItem(r.id, hash(position[positionBytes:]))
@@ -65,7 +69,7 @@ func (s *State) AllUntagged(name oci.Repo) iter.Seq2[Untagged, error] {
 }
 
 // StatUntagged describes how the manifest d became untagged. Unlike UntaggedByTime, it includes the platform of a
-// tagged index, if a push has replaced its own tag. The result is empty for other manifests, and below UntaggedLevel.
+// tagged index, if a push has replaced its own tag. The result is empty for other manifests, and below levelUntagged.
 // StatUntagged fails only if the state can't be read.
 func (s *State) StatUntagged(name oci.Repo, d digest.Digest) (Untagged, error) {
 	return s.query(func(tx *bolt.Tx) (Untagged, error) {

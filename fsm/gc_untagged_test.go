@@ -231,7 +231,7 @@ var untaggedCases = map[string]func(f *untaggedFixture) (kept, gone []digest.Dig
 
 func TestDefaultRuleKeepsWhatNobodyHasDeleted(t *testing.T) {
 	for name, prepare := range untaggedCases {
-		for _, level := range []int{UntaggedLevel - 1, Level} {
+		for _, level := range []int{levelUntagged - 1, Level} {
 			t.Run(fmt.Sprintf("%s at level %d", name, level), func(t *testing.T) {
 				t.Parallel()
 
@@ -275,7 +275,7 @@ func TestForcedSweepsSpareWhatTheRuleKeeps(t *testing.T) {
 }
 
 func TestUntaggedImagesExpireUntilTheFinalization(t *testing.T) {
-	f := newUntaggedFixture(t, UntaggedLevel-1)
+	f := newUntaggedFixture(t, levelUntagged-1)
 	expired := f.image("t")
 	scheduled := f.image("t")
 	f.pass(3)
@@ -794,8 +794,8 @@ func TestUnsettingTheRuleNeedsTheNewLevel(t *testing.T) {
 		EditPolicy{Put: PutPolicy{Unset: unset}},
 		EditScanPolicy{Edit: EditPolicy{Retention: []RetentionEdit{{Unset: unset}}}},
 	} {
-		if got := LevelOf(cmd); got != UntaggedLevel {
-			t.Errorf("the level of %+v is %d, want %d", cmd, got, UntaggedLevel)
+		if got := LevelOf(cmd); got != levelUntagged {
+			t.Errorf("the level of %+v is %d, want %d", cmd, got, levelUntagged)
 		}
 	}
 }

@@ -19,11 +19,11 @@ import (
 // maxFinalizedRoles limits the size of a Finalize. The rule keeps the manifests that don't fit, like images.
 const maxFinalizedRoles = 50_000
 
-// FinalizeCommand returns the command that raises the state to a level. On the way to UntaggedLevel, it reads all
+// FinalizeCommand returns the command that raises the state to a level. On the way to levelUntagged, it reads all
 // manifests. It fails only if the state can't be read.
 func (s *State) FinalizeCommand(level int) (Finalize, error) {
 	cmd := Finalize{To: level}
-	if level < UntaggedLevel || s.Level() >= UntaggedLevel {
+	if level < levelUntagged || s.Level() >= levelUntagged {
 		return cmd, nil
 	}
 
@@ -128,8 +128,8 @@ func (c *change) storeRoles(cmd Finalize) {
 	}
 }
 
-// beginLevel5 adds the records of the images that are already untagged.
-func (c *change) beginLevel5() {
+// recordUntaggedImages is the migration to levelUntagged. It adds the records of the images that are already untagged.
+func (c *change) recordUntaggedImages() {
 	// The records of new repositories aren't written before the commit, so tableRepos may be incomplete.
 	cursor := c.tx.Bucket(tableManifests).Cursor()
 

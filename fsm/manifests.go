@@ -287,11 +287,11 @@ func (c *change) putManifest(repo repoID, h hash, parsed oci.Parsed, body []byte
 	}
 	if parsed.Subject != "" {
 		manifest.Subject = hashOf(parsed.Subject)
-		if c.copying && storedLevel(c.tx) >= 3 {
+		if c.copying && storedLevel(c.tx) >= levelAccounting {
 			manifest.By = cmp.Or(c.by, SubjectAnonymous) + byCopy
 		}
 	}
-	if storedLevel(c.tx) >= UntaggedLevel {
+	if storedLevel(c.tx) >= levelUntagged {
 		manifest.Role = roleOf(parsed)
 	}
 	for _, d := range parsed.Needs {
@@ -463,7 +463,7 @@ func (cmd DeleteManifest) apply(c *change) (Result, error) {
 	}
 
 	// Marks are admitted beyond the quota, so they could otherwise fill the trash without limit.
-	if storedLevel(c.tx) >= 3 && len(tags) == 0 && c.isStoredMark(repo, h) && c.isQuotaFull(repo) {
+	if storedLevel(c.tx) >= levelAccounting && len(tags) == 0 && c.isStoredMark(repo, h) && c.isQuotaFull(repo) {
 		c.discardAttachment(repo, h, manifest)
 		return Done{}, nil
 	}

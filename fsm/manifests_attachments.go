@@ -64,7 +64,7 @@ func (c *change) removeOwnAttachment(repo repoID, subject, h hash) {
 	case !isOwn:
 	case !isReferenced(c.tx, it) && !isPinned(c.tx, it):
 		c.discardAttachment(repo, h, manifest)
-	case storedLevel(c.tx) >= 3:
+	case storedLevel(c.tx) >= levelAccounting:
 		// Any pusher can keep a clean report by tagging it, but its author no longer vouches for it.
 		manifest.By += byCopy
 		c.putLargeRecord(tableManifests, repo.key(string(h)), &manifest)
@@ -97,7 +97,7 @@ func (cmd LinkAttachmentBlob) apply(c *change) (Result, error) {
 	isNewInMirror := c.peekRepo(repo).Upstream != "" && !c.hasLink(repo, h)
 
 	c.quotas.scanning = true
-	c.quotas.exempt = cmd.Link.Digest == v1.DescriptorEmptyJSON.Digest && storedLevel(c.tx) >= 3
+	c.quotas.exempt = cmd.Link.Digest == v1.DescriptorEmptyJSON.Digest && storedLevel(c.tx) >= levelAccounting
 
 	result, err := c.applyAsAttachment(repo, cmd.Link)
 	if err != nil {

@@ -31,7 +31,7 @@ func CauseOf(origin model.Origin) Cause {
 }
 
 // Origins describes how the images of a repository became untagged, so that a restore can reproduce that. Like
-// StatUntagged, it includes the images that an index lists, if a push has replaced their own tags. Below UntaggedLevel,
+// StatUntagged, it includes the images that an index lists, if a push has replaced their own tags. Below levelUntagged,
 // it infers what the finalization would record.
 //
 // Origins reads the whole repository in one transaction, so it is meant for the state of a backup. It fails only if the
@@ -41,7 +41,7 @@ func (s *State) Origins(name oci.Repo) ([]Untagged, error) {
 		r := newRemovals(tx, findRepo(tx, name))
 
 		recordOf := r.untaggedRecord
-		if storedLevel(tx) < UntaggedLevel {
+		if storedLevel(tx) < levelUntagged {
 			losses := r.lostTags(r.id)
 			recordOf = func(it item) (untaggedRecord, bool) { return r.inferUntagged(it, losses[hash(it.name)]) }
 		}

@@ -297,7 +297,7 @@ const maxRestingReferrers = 100
 // renew the leases of the signatures of all kept images again and again. BuildKit's attestations keep their leases,
 // because LeftoverAttestations finds them that way.
 func (c *change) restsOnSubject(it item, manifest manifestRecord) bool {
-	if storedLevel(c.tx) < UntaggedLevel || !isAttachment(manifest) || !c.hasManifest(it.repo, manifest.Subject) {
+	if storedLevel(c.tx) < levelUntagged || !isAttachment(manifest) || !c.hasManifest(it.repo, manifest.Subject) {
 		return false
 	}
 	if c.has(tableKinds, artifactTypeKey(it.repo, manifest.Subject, oci.TypeBuildAttestation, hash(it.name))) {
@@ -316,7 +316,7 @@ func (c *change) restsOnSubject(it item, manifest manifestRecord) bool {
 
 // leaseRestingReferrers gives leases to the attachments that have rested on a manifest that is gone.
 func (c *change) leaseRestingReferrers(repo repoID, subject hash) {
-	if storedLevel(c.tx) < UntaggedLevel {
+	if storedLevel(c.tx) < levelUntagged {
 		return
 	}
 

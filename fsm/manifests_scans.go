@@ -22,7 +22,7 @@ const (
 
 // scanAllowance returns by how many bytes scan results may exceed the policy's quota.
 func (p PolicyUse) scanAllowance(tx *bolt.Tx) int64 {
-	if storedLevel(tx) < 3 {
+	if storedLevel(tx) < levelAccounting {
 		return 0
 	}
 	return max(minScanAllowance, p.Quota/10)

@@ -25,8 +25,8 @@ func mirroredUsageKey(policyKey, upstream string) []byte {
 	return append(mirroredUsagePrefix(policyKey), upstream...)
 }
 
-// SeparateMirrorQuotas stops mirrored repositories from counting against the quotas for pushes. It is a command because
-// all nodes must start to apply that rule at the same log index, once none of them runs version 0.1.0.
+// SeparateMirrorQuotas stops mirrored repositories from counting against the quotas for pushes. It is a migration that
+// belongs to no level, so every cluster proposes it once; see State.LacksMirrorQuotas.
 type SeparateMirrorQuotas struct{}
 
 func (SeparateMirrorQuotas) apply(c *change) (Result, error) {
@@ -49,10 +49,13 @@ func hasSeparateMirrorQuotas(tx *bolt.Tx) bool {
 	return readNumber(tx, keyMirrorQuotas) != 0
 }
 
-// HasSeparateMirrorQuotas reports whether SeparateMirrorQuotas has been applied. It fails only if the state can't be
-// read.
-func (s *State) HasSeparateMirrorQuotas() (bool, error) {
-	return s.query(func(tx *bolt.Tx) (bool, error) { return hasSeparateMirrorQuotas(tx), nil })
+// LacksMirrorQuotas reports whether the state is migrated, and has yet to apply SeparateMirrorQuotas. The result is
+// false if the state can't be read.
+func (s *State) LacksMirrorQuotas() bool {
+	lacks, _ := s.query(func(tx *bolt.Tx) (bool, error) {
+		return storedLevel(tx) >= MinLevel && !hasSeparateMirrorQuotas(tx), nil
+	})
+	return lacks
 }
 
 // addMirroredUsage adds delta bytes to a policy's counter for an upstream. It does nothing if upstream is empty.

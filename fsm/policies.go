@@ -77,7 +77,7 @@ const (
 )
 
 // KeepsUntaggedForever reports whether the effective rules set no limit on how long untagged images are kept. They have
-// no effect below UntaggedLevel, or in a mirrored repository.
+// no effect below levelUntagged, or in a mirrored repository.
 func (p Policy) KeepsUntaggedForever() bool {
 	return p.KeepUntagged == 0 || p.KeepUntagged == KeepForever
 }

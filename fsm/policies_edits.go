@@ -55,12 +55,12 @@ func (cmd EditPolicy) Command() Command {
 func (cmd EditPolicy) Level() int {
 	unsetsRule := func(edit RetentionEdit) bool { return slices.Contains(edit.Unset, "keep-untagged") }
 	if slices.Contains(cmd.Put.Unset, "keep-untagged") || slices.ContainsFunc(cmd.Retention, unsetsRule) {
-		return UntaggedLevel
+		return levelUntagged
 	}
 	if cmd.Requested().TagSelectors().HasExclusions() {
-		return 4
+		return levelLogins
 	}
-	return 2
+	return levelNamespaces
 }
 
 // Requested returns the policy that consists of just the rules that the command sets.

@@ -15,7 +15,7 @@ import (
 // isImmutable is Policy.IsImmutable for commands. Versions before level 3 exempt every tag that starts with "sha256-",
 // and all nodes must follow the same rule for as long as such a version may apply the log.
 func isImmutable(tx *bolt.Tx, policy Policy, tag oci.Tag) bool {
-	if strings.HasPrefix(string(tag), "sha256-") && storedLevel(tx) < 3 {
+	if strings.HasPrefix(string(tag), "sha256-") && storedLevel(tx) < levelAccounting {
 		return false
 	}
 

@@ -21,7 +21,7 @@ func (r repoRecord) used() int64 {
 
 // chargeMetadata adds the size of texts or history entries to that of their repository. They are free before level 3.
 func (c *change) chargeMetadata(repo repoID, size int64) {
-	if storedLevel(c.tx) >= 3 {
+	if storedLevel(c.tx) >= levelAccounting {
 		c.repo(repo).Bytes += size
 	}
 }

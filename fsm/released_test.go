@@ -149,9 +149,9 @@ func TestReleasedConstantsMatchGoldenFile(t *testing.T) {
 // golden file, so that the earlier files never change.
 func TestReleasedLevel3ValuesMatchGoldenFile(t *testing.T) {
 	pinned := map[string]any{
-		"ChecksumLevel":       ChecksumLevel,
+		"ChecksumLevel":       levelAccounting,
 		"DefaultMaxScanAge":   DefaultMaxScanAge,
-		"FirstFinalizedLevel": FirstFinalizedLevel,
+		"FirstFinalizedLevel": Finalize{}.Level(),
 		"freeMoves":           freeMoves,
 		"MaxAllowlistEntries": MaxAllowlistEntries,
 		"maxExpiredMoves":     maxExpiredMoves,
@@ -208,19 +208,19 @@ func TestReleasedLevel5ValuesMatchGoldenFile(t *testing.T) {
 	image := manifestItem(4, "HASH")
 
 	pinValues(t, "level-5", map[string]any{
-		"FindingsLevel":       FindingsLevel,
+		"FindingsLevel":       levelUntagged,
 		"foreverHour":         uint32(foreverHour),
 		"KeepForever":         uint32(KeepForever),
 		"maxExamined":         maxExamined,
 		"maxKeepUntagged":     maxKeepUntagged,
 		"maxRestingReferrers": maxRestingReferrers,
 		"MinKeepUntagged":     MinKeepUntagged,
-		"UntaggedLevel":       UntaggedLevel,
+		"UntaggedLevel":       levelUntagged,
 		"wakingBatch":         wakingBatch,
 		"wakingLease":         wakingLease,
 
 		"causes":      []Cause{Replaced, PushedByDigest, TagDeleted, IndexRemoved},
-		"event types": EventTypesAt(5),
+		"event types": EventTypes,
 		"roles":       []role{roleImage, roleBuildCache, roleStatement},
 		"severities":  Severities,
 

@@ -57,11 +57,9 @@ func (r *removals) standsAlone(it item) bool {
 		return !wasHere
 	}
 
-	if storedLevel(r.tx) >= UntaggedLevel {
-		rec, _ := r.untaggedRecord(it)
-		return rec.IsCovered || rec.Cause == PushedByDigest
-	}
-	return r.looksLikeImage(it)
+	// Until the migration has added the records, any manifest may be an image.
+	rec, _ := r.untaggedRecord(it)
+	return rec.IsCovered || rec.Cause == PushedByDigest || storedLevel(r.tx) < MinLevel
 }
 
 // describedBy returns the subject that a manifest or its tag names, or "" if it is no attachment.
@@ -72,14 +70,4 @@ func (r *removals) describedBy(it item) hash {
 		}
 	}
 	return r.subjectOf(it)
-}
-
-// looksLikeImage is the last step of standsAlone below UntaggedLevel, where untagged manifests have no records.
-func (r *removals) looksLikeImage(it item) bool {
-	if isReferenced(r.tx, it) || hasTag(r.tx, it.repo.trash(), hash(it.name)) {
-		return false
-	}
-
-	_, isImage := r.classify(it, untaggedRecord{})
-	return isImage && storedRole(r.tx, it) != roleStatement
 }

@@ -38,7 +38,7 @@ func (cmd DescribeRepository) apply(c *change) (Result, error) {
 	}
 
 	growth := c.growthOf(repo.key(fieldDescription), cmd.Description) + c.growthOf(repo.key(fieldReadme), cmd.Readme)
-	if growth > 0 && storedLevel(c.tx) >= 3 {
+	if growth > 0 && storedLevel(c.tx) >= levelAccounting {
 		c.quotas.mirroring = hasUpstream(c.tx, c.peekRepo(repo).Upstream)
 		if err := c.quotas.check(cmd.Repo, growth); err != nil {
 			return nil, err

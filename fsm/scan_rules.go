@@ -97,7 +97,7 @@ type EditScanPolicy struct {
 // Level returns the command level that every node must support before this command can be used. See LevelOf.
 func (cmd EditScanPolicy) Level() int {
 	cmd.Edit.Put.Policy.Scan = cmd.Scan
-	return max(3, cmd.Edit.Level())
+	return max(levelAccounting, cmd.Edit.Level())
 }
 
 func (cmd EditScanPolicy) apply(c *change) (Result, error) {

@@ -68,7 +68,7 @@ func (c *change) addHistory(repo repoID, tag oci.Tag, h hash, pushed uint64) {
 		c.noteError(decode(v, &previous))
 		entry.Time = notBefore(entry.Time, previous.Time+1)
 
-		if storedLevel(c.tx) >= 3 {
+		if storedLevel(c.tx) >= levelAccounting {
 			c.makeSpaceForMove(repo, tag, h)
 		} else if previous.Hour != c.hour {
 			c.dropExpired(repo, tag)
@@ -114,7 +114,7 @@ func (c *change) findMove(repo repoID, tag oci.Tag, h hash) [][]byte {
 // checkHistoryQuota returns ErrQuota if a quota is full, and pointing the tags at the manifest h would add to the
 // usage.
 func (c *change) checkHistoryQuota(repo repoID, h hash, tags []oci.Tag) error {
-	if storedLevel(c.tx) < 3 || c.quotas.mirroring {
+	if storedLevel(c.tx) < levelAccounting || c.quotas.mirroring {
 		return nil
 	}
 
@@ -160,7 +160,7 @@ func (c *change) dropRepeated(repo repoID, tag oci.Tag) {
 
 	// The history of a tag such as sha256-….sig is removed in one step with its image, so it has to stay short.
 	_, namesDigest := DigestInTag(tag)
-	staysShort := namesDigest && storedLevel(c.tx) >= 3
+	staysShort := namesDigest && storedLevel(c.tx) >= levelAccounting
 
 	if staysShort || slices.ContainsFunc(recent, hasSameImage) {
 		c.dropMoves(repo, bytes.Clone(k))
@@ -207,7 +207,7 @@ func (c *change) dropSomeExpired(repo repoID, lastRecent []byte) {
 // shortenHistory removes a part of a deleted tag's history if that is too long to remove at once, and reports whether
 // it did.
 func (c *change) shortenHistory(repo repoID, tag oci.Tag) bool {
-	if _, current := c.tag(repo, tag); current != "" || storedLevel(c.tx) < 3 {
+	if _, current := c.tag(repo, tag); current != "" || storedLevel(c.tx) < levelAccounting {
 		return false
 	}
 

@@ -131,7 +131,7 @@ func (m *Manifests) attach(
 
 	return m.replicateAndStore(ctx, caller, cmd, parsed, isCopy, func(put fsm.PutManifest) fsm.Command {
 		admitted.Attach.Put = put
-		if !caller.PushesResults(cmd.Repo) || m.state.Level() < fsm.LevelOf(fsm.AttachResult{}) {
+		if !caller.PushesResults(cmd.Repo) {
 			return admitted.Attach
 		}
 		return admitted

@@ -43,11 +43,6 @@ func (c *Catalog) EarlierImages(repo oci.Repo, d digest.Digest) (Earlier, error)
 		return Earlier{}, err
 	}
 
-	// Until the upgrade is finalized, the histories are the only source.
-	if c.state.Level() < fsm.UntaggedLevel && len(inHistory) >= maxEarlierMoves-1 {
-		earlier.Incomplete = true
-	}
-
 	isSeen := map[digest.Digest]bool{d: true}
 	earlier.Digests = slices.DeleteFunc(append(inHistory, earlier.Digests...), func(other digest.Digest) bool {
 		isRepeated := isSeen[other]

@@ -22,15 +22,15 @@ const (
 // UntaggedImage is an image that clients can pull only by its digest.
 type UntaggedImage struct {
 	fsm.ManifestInfo
-	// Untagged says how the image became untagged. Below fsm.UntaggedLevel, only its Digest is set.
+	// Untagged says how the image became untagged.
 	Untagged fsm.Untagged
 	// Reasons is what Catalog.Why returns for the image.
 	Reasons []Reason
 }
 
-// Untagged returns up to n untagged images, the most recently untagged first. Below fsm.UntaggedLevel, they are sorted
-// by digest instead. Untagged leaves out the platforms and attachments of other images. To continue, pass next as
-// after, until next is empty: a page can be short or empty even though another one follows.
+// Untagged returns up to n untagged images, the most recently untagged first. It leaves out the platforms and
+// attachments of other images. To continue, pass next as after, until next is empty: a page can be short or empty even
+// though another one follows.
 //
 // Untagged returns model.ErrUntaggedWithheld unless the viewer may push, fsm.ErrNameUnknown if the repository doesn't
 // exist, and a *RequestError if after is invalid. It also fails if ctx ends.
@@ -80,14 +80,9 @@ func (c *Catalog) Untagged(
 func (c *Catalog) findUntagged(
 	ctx context.Context, repo oci.Repo, after string, n int,
 ) (found []fsm.Untagged, next string, err error) {
-	read := c.untaggedByTime
-	if _, err := oci.ParseDigest(after); err == nil || c.state.Level() < fsm.UntaggedLevel {
-		read = c.untaggedByDigest
-	}
-
 	for range maxScannedManifests / manifestBatch {
 		var candidates []fsm.Untagged
-		candidates, after, err = read(repo, after)
+		candidates, after, err = c.untaggedByTime(repo, after)
 		if err != nil {
 			return nil, "", err
 		}
@@ -114,13 +109,11 @@ func (c *Catalog) findUntagged(
 	return found, after, ctx.Err()
 }
 
-var errInvalidCursor = refuse(Invalid, "after: want the cursor of the previous page")
-
 // untaggedByTime returns a batch of candidates for findUntagged. Their positions and next are cursors for clients.
 func (c *Catalog) untaggedByTime(repo oci.Repo, after string) (batch []fsm.Untagged, next string, err error) {
 	position, err := hex.DecodeString(after)
 	if err != nil {
-		return nil, "", errInvalidCursor
+		return nil, "", refuse(Invalid, "after: want the cursor of the previous page")
 	}
 
 	batch, next, err = c.state.UntaggedByTime(repo, string(position), manifestBatch)
@@ -128,19 +121,6 @@ func (c *Catalog) untaggedByTime(repo oci.Repo, after string) (batch []fsm.Untag
 		batch[i].Position = hex.EncodeToString([]byte(batch[i].Position))
 	}
 	return batch, hex.EncodeToString([]byte(next)), err
-}
-
-// untaggedByDigest is like untaggedByTime, but works before the upgrade is finalized. Its cursors are digests.
-func (c *Catalog) untaggedByDigest(repo oci.Repo, after string) (batch []fsm.Untagged, next string, err error) {
-	if _, err := oci.ParseDigest(after); err != nil && after != "" {
-		return nil, "", errInvalidCursor
-	}
-
-	digests, last, err := c.state.UntaggedImages(repo, digest.Digest(after), manifestBatch)
-	for _, d := range digests {
-		batch = append(batch, fsm.Untagged{Digest: d, Position: d.String()})
-	}
-	return batch, last.String(), err
 }
 
 // belongsToOtherImage reports whether a manifest that nothing in the repository references is nevertheless no image of

@@ -292,9 +292,7 @@ func (c *collector) proposeSweep(ctx context.Context, batch fsm.SweepBatch, rene
 			return result, err
 		}
 
-		if c.state.Level() >= fsm.UntaggedLevel {
-			renewal.skipUnconfirmed()
-		}
+		renewal.skipUnconfirmed()
 	}
 }
 

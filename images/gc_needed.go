@@ -68,10 +68,10 @@ func (c *collection) findNeeded(ctx context.Context, lists []InUseList, repo oci
 		}
 	}
 
-	if len(needed) == 0 {
-		return nil
+	if len(needed) > 0 {
+		c.spare(repo, spared, needed)
 	}
-	return c.spare(repo, spared, needed)
+	return nil
 }
 
 // sweeps reports whether the collection's sweep would remove an image.
@@ -85,15 +85,8 @@ func (c *collection) sweeps(image fsm.Leased) bool {
 	return !image.StaysWithSubject
 }
 
-// spare takes content out of the sweep for the sake of the needed images. It returns a *RequestError if the cluster's
-// level doesn't allow that.
-func (c *collection) spare(repo oci.Repo, content map[digest.Digest]bool, needed []KeptImage) error {
-	level := c.state.Level()
-	if level < fsm.LevelOf(fsm.SweepExcept{}) {
-		return refuse(Conflict, "%s has no tag, so this would remove it, but %s; give it a tag, or finalize the upgrade "+
-			"of the cluster", needed[0].Image, needed[0].Why)
-	}
-
+// spare takes content out of the sweep for the sake of the needed images.
+func (c *collection) spare(repo oci.Repo, content map[digest.Digest]bool, needed []KeptImage) {
 	for _, image := range needed {
 		if !c.spared[repo][image.Image.Digest] {
 			c.noteKept(image)
@@ -104,12 +97,11 @@ func (c *collection) spare(repo oci.Repo, content map[digest.Digest]bool, needed
 	c.sparedCount += len(content) - len(c.spared[repo])
 	c.spared[repo] = content
 
-	if level < fsm.UntaggedLevel || c.sparedCount > maxSparedContent {
+	if c.sparedCount > maxSparedContent {
 		c.sparedCount -= len(content)
 		delete(c.spared, repo)
 		c.total.Skipped = append(c.total.Skipped, repo)
 	}
-	return nil
 }
 
 func (c *collection) noteKept(image KeptImage) {

@@ -32,8 +32,8 @@ type Collected struct {
 	// Kept names the first few untagged images that were left because they are still needed, and KeptCount counts all.
 	Kept      []KeptImage
 	KeptCount int
-	// Skipped lists the repositories that were left as they are for the sake of such images. That happens until the
-	// upgrade to fsm.UntaggedLevel is finalized, and if there are tens of thousands of them.
+	// Skipped lists the repositories that were left as they are for the sake of such images. That happens if there
+	// are tens of thousands of them.
 	Skipped []oci.Repo
 	// Resume is set if a Step ended before the work was done.
 	Resume string
@@ -109,8 +109,7 @@ func (r *Repositories) Collect(
 	// Each step has to prepare again, and would get almost nothing done if that used up its time.
 	step = step.extended(time.Since(began))
 
-	sweep := fsm.Sweep{Repo: repo, Trash: scope == CollectTrash}
-	sweep.Untagged = scope == CollectUntagged && r.state.Level() >= fsm.UntaggedLevel
+	sweep := fsm.Sweep{Repo: repo, Trash: scope == CollectTrash, Untagged: scope == CollectUntagged}
 
 	submit := func(batch fsm.SweepBatch) (fsm.Result, error) { return run.submit(ctx, batch) }
 	if err := r.sweepAllWith(ctx, submit, sweep, step, &run.total); err != nil {

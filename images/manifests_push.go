@@ -57,27 +57,21 @@ type Push struct {
 	Pushed time.Time
 	// Sparse and Keep are the options of fsm.ImportManifest. Check MayKeep before you set Keep.
 	Sparse, Keep bool
-	// Origin says how the manifest became untagged at its source. Check MaySetOrigin before you set it.
+	// Origin says how the manifest became untagged at its source. Check MayKeep before you set it.
 	Origin model.Origin
 	// Copy says that the caller isn't the author of the manifest.
 	Copy bool
 }
 
-// MayKeep reports whether the caller may set Push.Keep. That needs the admin permission, because it overrides
-// retention. MayKeep fails if this node can't bring its state up to date, as without a quorum.
+// MayKeep reports whether the caller may set Push.Keep and Push.Origin. That needs the admin permission, because the
+// first overrides retention, and an index that counts as deleted takes its platforms with it. MayKeep fails if this node
+// can't bring its state up to date, as without a quorum.
 func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci.Repo) (bool, error) {
 	if err := m.log.WaitLatest(ctx, caller); err != nil {
 		return false, err
 	}
 
 	return caller.Permissions.MayAdmin(repo), nil
-}
-
-// MaySetOrigin is like MayKeep, for Push.Origin. An index that counts as deleted takes its platforms with it, so the
-// push permission isn't enough. MaySetOrigin returns false until the upgrade to fsm.UntaggedLevel is finalized.
-func (m *Manifests) MaySetOrigin(ctx context.Context, caller propose.Caller, repo oci.Repo) (bool, error) {
-	isAdmin, err := m.MayKeep(ctx, caller, repo)
-	return isAdmin && m.state.Level() >= fsm.UntaggedLevel, err
 }
 
 // Put stores a manifest and sets its tags. It first waits until enough nodes have synced the referenced blobs to disk,

@@ -50,12 +50,6 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 		return PolicyPlan{}, err
 	}
 
-	// Before the upgrade is finalized, no policy has the rule, and a request to unset it would need the new level.
-	if state.Level() < fsm.UntaggedLevel {
-		isKeepUntagged := func(rule string) bool { return rule == "keep-untagged" }
-		edit.Put.Unset = slices.DeleteFunc(slices.Clone(edit.Put.Unset), isKeepUntagged)
-	}
-
 	change, err := state.TryPolicy(edit)
 	if errors.Is(err, fsm.ErrPolicyUnknown) {
 		return PolicyPlan{}, explainUnknownPolicy(edit, matching)
@@ -97,7 +91,7 @@ func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
 
 	// A dry run must fail too, so that `pier apply` stops before its first change.
 	command := edit.Command()
-	if level := fsm.LevelOf(command); level >= fsm.FirstFinalizedLevel && state.Level() < level {
+	if state.AwaitsFinalization(command) {
 		return PolicyPlan{}, model.ErrNotFinalized
 	}
 

@@ -21,7 +21,7 @@ func BindingRules(state *fsm.State, caller propose.Caller, repo oci.Repo) (fsm.P
 }
 
 // restrict wraps a tenant's deletion, purge or rename in fsm.Restricted, and returns other commands unchanged. It also
-// checks the restrictions against the local state, which has to suffice until an upgrade is finalized.
+// checks the restrictions against the local state, so that a preview is refused too.
 func (s *shared) restrict(caller propose.Caller, cmd fsm.Command) (fsm.Command, error) {
 	repo := fsm.RemovesTagsFrom(cmd)
 	if repo == "" || !caller.Permissions.IsTenant() {
@@ -54,9 +54,6 @@ func (s *shared) restrict(caller propose.Caller, cmd fsm.Command) (fsm.Command, 
 
 	if err := s.state.CheckRestricted(restricted); err != nil {
 		return nil, err
-	}
-	if s.state.Level() < fsm.LevelOf(fsm.Restricted{}) {
-		return cmd, nil
 	}
 	return restricted, nil
 }

@@ -34,7 +34,7 @@ func (i *Images) ForecastUntagged(
 	state := i.Catalog.state
 
 	changesPeriod := change.Was.KeepUntagged != change.Now.KeepUntagged || change.Was.Undo != change.Now.Undo
-	if !changesPeriod || state.Level() < fsm.UntaggedLevel {
+	if !changesPeriod {
 		return UntaggedForecast{}, nil
 	}
 

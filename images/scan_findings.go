@@ -51,7 +51,7 @@ func (s *Scans) newFindings(
 	}
 
 	subject, err := s.state.StatManifest(cmd.Repo, arrival.Subject)
-	if err != nil || s.state.Level() < fsm.FindingsLevel {
+	if err != nil {
 		return nil, IgnoreUnknown(err)
 	}
 

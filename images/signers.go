@@ -16,10 +16,6 @@ import (
 // MaxSigners limits how many signers the administrators can have. See MaxPerTeam for namespaces.
 const MaxSigners = 100
 
-// rsaLevel is the command level from which signers may have RSA keys. A node of an earlier level can't parse such a
-// key, and would ignore all keys of its signer.
-const rsaLevel = 5
-
 // plainName matches the valid names of signers, and of lists of images in use.
 var plainName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,63}$`)
 
@@ -32,8 +28,6 @@ type Signer struct {
 	Fingerprints []string
 	// Policies holds the patterns of the policies that require this signer.
 	Policies []string
-	// HasRSAKey is set if one of the keys is an RSA key, which a cluster stores only from command level 5 on.
-	HasRSAKey bool
 
 	generation uint64 // the version of the stored signer, which detects concurrent changes
 }
@@ -73,14 +67,12 @@ func newSigner(name string, keys []signature.Key) Signer {
 	for _, key := range keys {
 		signer.Keys = append(signer.Keys, key.PEM())
 		signer.Fingerprints = append(signer.Fingerprints, key.Fingerprint())
-		signer.HasRSAKey = signer.HasRSAKey || key.IsRSA()
 	}
 	return signer
 }
 
 // Signers manages the signers that policies can require. In addition to their documented errors, its methods can return
-// the errors of GuardedLog. Add and Replace return model.ErrNotFinalized for an RSA key until the upgrade to command
-// level 5 is finalized. Signers is safe for concurrent use.
+// the errors of GuardedLog. Signers is safe for concurrent use.
 type Signers struct{ *shared }
 
 // List returns all signers, sorted by name. It fails only if the state can't be read.
@@ -129,10 +121,6 @@ type SavedSigner struct {
 func (s *Signers) Add(
 	ctx context.Context, caller propose.Caller, team pattern.Namespace, signer Signer,
 ) (SavedSigner, error) {
-	if err := s.checkLevel(signer); err != nil {
-		return SavedSigner{}, err
-	}
-
 	all, err := s.List()
 	if err != nil {
 		return SavedSigner{}, err
@@ -161,10 +149,6 @@ func (s *Signers) Add(
 // Replace replaces all keys of an existing signer with those of signer, which must come from ParseSigner. It returns a
 // *RequestError if no signer has that name, and fsm.ErrDocumentChanged after a concurrent change.
 func (s *Signers) Replace(ctx context.Context, caller propose.Caller, signer Signer) (SavedSigner, error) {
-	if err := s.checkLevel(signer); err != nil {
-		return SavedSigner{}, err
-	}
-
 	all, err := s.List()
 	if err != nil {
 		return SavedSigner{}, err
@@ -177,13 +161,6 @@ func (s *Signers) Replace(ctx context.Context, caller propose.Caller, signer Sig
 
 	signer.generation = old.generation
 	return s.save(ctx, caller, signer, all)
-}
-
-func (s *Signers) checkLevel(signer Signer) error {
-	if signer.HasRSAKey && s.state.Level() < rsaLevel {
-		return model.ErrNotFinalized
-	}
-	return nil
 }
 
 func (s *Signers) save(ctx context.Context, caller propose.Caller, signer Signer, all []Signer) (SavedSigner, error) {

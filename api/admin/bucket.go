@@ -234,9 +234,6 @@ func (b Buckets) set(ctx context.Context, s *httpguard.Session, in client.Bucket
 	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.Bucket{}, err
 	}
-	if b.state.Level() < fsm.LevelOf(fsm.ChangeBucket{}) {
-		return client.Bucket{}, model.ErrNotFinalized
-	}
 
 	old, err := b.state.Bucket()
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 	"pier/cluster/health"
 	"pier/cluster/rotation"
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
@@ -60,6 +61,13 @@ func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 	}
 
 	status := describeCluster(s)
+	if err := propose.CheckMigrated(c.Cluster, c.State); err != nil && s.Quorum && !s.Lagging {
+		status.Healthy = false
+		status.TakesPushes = false
+		status.Problems = slices.Insert(status.Problems, 0, err.Error())
+		return status, nil
+	}
+
 	upgrade, err := c.State.Upgrade(fsm.Level)
 
 	// A new cluster is scheduled for hour 0, and is only waiting for its nodes to start.

@@ -135,7 +135,7 @@ func (es events) open(ctx context.Context, s *httpguard.Session, in client.Event
 	filter := fsm.EventFilter{
 		Repositories: strings.Fields(in.Repositories),
 		Tags:         strings.Fields(in.Tags),
-		Types:        webhook.ExpandEventTypes(strings.Fields(in.Types), fsm.EventTypes),
+		Types:        webhook.ExpandEventTypes(strings.Fields(in.Types)),
 	}
 	if err := filter.Check(); err != nil {
 		return nil, invalid(err)

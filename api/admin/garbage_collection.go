@@ -144,8 +144,8 @@ func warnOfKeptImages(s *httpguard.Session, collected images.Collected) {
 	}
 
 	for _, repo := range collected.Skipped[:min(len(collected.Skipped), len(collected.Kept))] {
-		s.Warn(fmt.Sprintf("left all of %s as it is for the sake of such images; finalize a pending upgrade with "+
-			"`pier cluster finalize`, or remove the other images with `pier image rm --purge`", repo))
+		s.Warn(fmt.Sprintf("left all of %s as it is for the sake of such images; "+
+			"remove the other images with `pier image rm --purge`", repo))
 	}
 }
 

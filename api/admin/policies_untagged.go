@@ -22,11 +22,8 @@ func (ps policies) explainUntagged(
 
 // untaggedRule says what the effective rules of a repository or a policy pattern mean for its untagged images.
 func (ps policies) untaggedRule(name string, rules fsm.Policy) client.UntaggedRule {
-	switch {
-	case ps.isMirrored(name):
+	if ps.isMirrored(name) {
 		return client.UntaggedRule{Mirrored: true}
-	case ps.state.Level() < fsm.UntaggedLevel:
-		return client.UntaggedRule{}
 	}
 	return client.UntaggedRule{Period: client.FormatHours(rules.UntaggedHours())}
 }

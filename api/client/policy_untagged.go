@@ -5,8 +5,7 @@ type UntaggedRule struct {
 	// Period is `forever`, or a duration that is at least the undo period. It is omitted if the keep-untagged rule
 	// doesn't apply.
 	Period string `json:"period,omitempty"`
-	// Mirrored is true if the rule doesn't apply because the repository is mirrored. Without `period` and `mirrored`,
-	// the upgrade of the cluster hasn't been finalized.
+	// Mirrored is true if the rule doesn't apply because the repository is mirrored.
 	Mirrored bool `json:"mirrored,omitempty"`
 }
 

@@ -8,8 +8,7 @@ type Signer struct {
 	Name string `json:"name"`
 	// Namespace is the namespace whose owners manage the signer. In an owner's request, it defaults to their namespace.
 	Namespace string `json:"namespace,omitempty"`
-	// Keys lists 1 to 10 public keys in PEM format: ECDSA P-256, or RSA with 2,048 to 4,096 bits. RSA keys are refused
-	// until the upgrade to command level 5 is finalized.
+	// Keys lists 1 to 10 public keys in PEM format: ECDSA P-256, or RSA with 2,048 to 4,096 bits.
 	Keys []string `json:"keys"`
 	// Fingerprints lists the SHA-256 fingerprint of each key.
 	Fingerprints []string `json:"fingerprints,omitempty" api:"output"`

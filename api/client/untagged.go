@@ -21,8 +21,7 @@ type UntaggedImage struct {
 	Digest string `json:"digest"`
 	// FormerTag is the last tag that the image had. It is omitted if there was none, or if it is unknown.
 	FormerTag string `json:"former_tag,omitempty"`
-	// Since is when the image lost its last tag, or was pushed without one. It is omitted until the upgrade to command
-	// level 5 is finalized.
+	// Since is when the image lost its last tag, or was pushed without one.
 	Since time.Time `json:"since,omitzero"`
 	// Bytes is the total size of the image, in bytes.
 	Bytes int64 `json:"bytes"`
@@ -42,8 +41,7 @@ type UntaggedImage struct {
 type Outlook struct {
 	// FormerTag is the last tag that the image had. It is omitted if there was none, or if it is unknown.
 	FormerTag string `json:"former_tag,omitempty"`
-	// Since is when the image lost its last tag, or was pushed without one. It is omitted for platforms and attachments,
-	// and until the upgrade to command level 5 is finalized.
+	// Since is when the image lost its last tag, or was pushed without one. It is omitted for platforms and attachments.
 	Since time.Time `json:"since,omitzero"`
 	// Reasons says what keeps the image, or when garbage collection will remove it, as `/why` does.
 	Reasons []Reason `json:"reasons,omitempty"`
@@ -51,8 +49,8 @@ type Outlook struct {
 
 // UntaggedPage is one page of a repository's untagged images.
 type UntaggedPage struct {
-	// Images lists up to 50 images, the most recently untagged first. Until the upgrade to command level 5 is
-	// finalized, they are sorted by digest. The list can be empty even if more pages follow.
+	// Images lists up to 50 images, the most recently untagged first. The list can be empty even if more pages
+	// follow.
 	Images []UntaggedImage `json:"images"`
 	// Next is the cursor to pass as `after` to get the next page. It is omitted on the last page.
 	Next string `json:"next,omitempty"`

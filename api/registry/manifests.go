@@ -157,20 +157,17 @@ func (h *manifests) store(
 ) error {
 	push.Copy = r.Header.Get(model.HeaderCopy) == "true"
 	push.Sparse = r.Header.Get(model.HeaderSparse) == "true"
-	if r.Header.Get(model.HeaderKeep) == "true" {
+
+	wantsKeep := r.Header.Get(model.HeaderKeep) == "true"
+	cause := r.Header.Get(model.HeaderCause)
+	if wantsKeep || cause != "" {
 		mayKeep, err := h.images.Manifests.MayKeep(r.Context(), s.Who(), rt.repo)
 		if err != nil {
 			return err
 		}
-		push.Keep = mayKeep
-	}
 
-	if cause := r.Header.Get(model.HeaderCause); cause != "" {
-		maySet, err := h.images.Manifests.MaySetOrigin(r.Context(), s.Who(), rt.repo)
-		if err != nil {
-			return err
-		}
-		if maySet {
+		push.Keep = mayKeep && wantsKeep
+		if mayKeep && cause != "" {
 			push.Origin = model.Origin{Cause: cause, FormerTag: r.Header.Get(model.HeaderFormerTag)}
 		}
 	}

@@ -27,7 +27,6 @@ type tagList struct {
 type untaggedImage struct {
 	// Expires tells an importer not to pin the image, because garbage collection is going to remove it.
 	Expires bool `json:"expires,omitempty"`
-	// Origin is empty until the upgrade to fsm.UntaggedLevel is finalized.
 	model.Origin
 }
 
@@ -110,11 +109,7 @@ func (h *base) describeUntagged(
 	staysForever := record.IsCovered && rules.KeepsUntaggedForever()
 	isInUse := len(usage.Of(repo, "", d)) > 0
 
-	image := untaggedImage{Expires: !isKept && !staysForever && !isInUse}
-	if h.state.Level() >= fsm.UntaggedLevel {
-		image.Origin = record.Origin()
-	}
-	return image, nil
+	return untaggedImage{Expires: !isKept && !staysForever && !isInUse, Origin: record.Origin()}, nil
 }
 
 // localTags reads a page of tags from the local state, leaving out those that the caller must not see. If another page

@@ -344,7 +344,6 @@ func (p repositoryPages) policy(r *http.Request, s *httpguard.Session, repo oci.
 	}
 
 	view.Mirrored = untagged.Mirrored
-	view.KeepsUntagged = untagged.Period != ""
 	if !rules.KeepsUntaggedForever() {
 		view.UntaggedLimit = time.Duration(rules.UntaggedHours()) * time.Hour
 	}

@@ -17,24 +17,44 @@ import (
 // It counts cluster hours, so a wrong clock can't shorten it. The extra hour stands for the one that has already begun.
 const rollbackHours = 7*24 + 1
 
-// FinalizeWhenDue finalizes a pending upgrade once all nodes have run the new version for seven days. It acts only on
-// the leader, runs until ctx is canceled, and always returns nil.
+// FinalizeWhenDue migrates older data as soon as all members can follow, and finalizes a pending upgrade once all nodes
+// have run the new version for seven days. It acts only on the leader, runs until ctx is canceled, and always returns
+// nil.
 func (r Records) FinalizeWhenDue(ctx context.Context) error {
-	wait.Every(ctx, time.Minute, func() {
+	for wait.Sleep(ctx, r.checkInterval()) == nil {
 		var err error
 		if r.Log.Leading() {
 			err = r.advanceUpgrade(ctx)
 		}
 		r.Outcomes.Job(outcome.Finalization, err)
-	})
+	}
 
 	return nil
 }
 
-// advanceUpgrade schedules the finalization of a pending upgrade, postpones it while a node is recorded with an older
-// version, and carries it out when it is due. A new cluster has no version to go back to, so it is due at once.
+// checkInterval is short until the state is migrated, because the cluster refuses pushes for that long.
+func (r Records) checkInterval() time.Duration {
+	if r.State.IsMigrated() {
+		return time.Minute
+	}
+	return time.Second
+}
+
+// advanceUpgrade takes the steps of an upgrade that are due.
 func (r Records) advanceUpgrade(ctx context.Context) error {
-	if r.Level < fsm.FirstFinalizedLevel || r.State.Level() >= r.Level {
+	if err := r.advanceLevel(ctx); err != nil || !r.State.LacksMirrorQuotas() {
+		return err
+	}
+
+	_, err := r.Log.Propose(ctx, fsm.SeparateMirrorQuotas{})
+	return err
+}
+
+// advanceLevel schedules the finalization of a pending upgrade, postpones it while a node is recorded with an older
+// version, and carries it out when it is due. A new cluster has no version to go back to, so it is due at once. Older
+// data doesn't wait for that time, but moves to fsm.MinLevel, which the previous release can still open.
+func (r Records) advanceLevel(ctx context.Context) error {
+	if r.State.Level() >= r.Level {
 		return nil
 	}
 	if err := r.Log.Current(ctx); err != nil {
@@ -54,24 +74,34 @@ func (r Records) advanceUpgrade(ctx context.Context) error {
 		due = upgrade.Hour + rollbackHours
 	}
 
-	if !upgrade.IsScheduled || due != upgrade.FinalizeHour {
+	switch {
+	case !upgrade.IsScheduled || due != upgrade.FinalizeHour:
 		return r.proposeWhile(ctx, upgrade, fsm.SetSetting{Key: fsm.SettingFinalizeHour, Value: strconv.Itoa(due)})
-	}
-	if upgrade.Hour < due {
+	case upgrade.Hour >= due:
+		return r.finalize(ctx, upgrade, r.Level)
+	case upgrade.CanMigrate:
+		return r.finalize(ctx, upgrade, fsm.MinLevel)
+	default:
 		return nil
 	}
+}
 
-	finalize, err := r.State.FinalizeCommand(r.Level)
+// finalize raises the state to a level, and then schedules what remains of the upgrade.
+func (r Records) finalize(ctx context.Context, upgrade fsm.Upgrade, level int) error {
+	cmd, err := r.State.FinalizeCommand(level)
 	if err != nil {
 		return err
 	}
 
-	err = r.proposeWhile(ctx, upgrade, finalize)
+	err = r.proposeWhile(ctx, upgrade, cmd)
 	if errors.Is(err, model.ErrNeedsUpgrade) {
-		return nil // A member hasn't recorded its start yet, and will finalize the upgrade when it does.
+		return nil // A member hasn't recorded its start yet, and will take this step when it does.
+	}
+	if err != nil || r.State.Level() < level {
+		return err
 	}
 
-	return err
+	return r.advanceLevel(ctx)
 }
 
 var errUpgradeChanged = errors.New("the upgrade has changed")
@@ -93,7 +123,7 @@ func (r Records) proposeWhile(ctx context.Context, upgrade fsm.Upgrade, cmd fsm.
 
 	_, err := r.Log.Propose(late.WithCheck(ctx, time.Now(), confirm), cmd)
 	if errors.Is(err, errUpgradeChanged) {
-		return r.advanceUpgrade(ctx)
+		return r.advanceLevel(ctx)
 	}
 	return err
 }

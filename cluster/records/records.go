@@ -30,6 +30,8 @@ type Records struct {
 	Log   Log
 	// Level is the command level that this node records as its own. It is fsm.Level, except in tests of upgrades.
 	Level int
+	// PredatesReplication is what the state's method of that name returned before this node recorded its start.
+	PredatesReplication bool
 	// DefaultCapacity is true if this node's capacity wasn't configured, but derived from the size of its disk.
 	DefaultCapacity bool
 	// Booted is called after this node's start has been recorded. If it fails, Boot returns its error.
@@ -71,7 +73,8 @@ func (r Records) Boot(ctx context.Context, node model.Node) error {
 		return err
 	}
 
-	// The last node of a new cluster finalizes it before becoming ready. After a failure, FinalizeWhenDue does that.
+	// The last node to start finalizes a new cluster, or migrates an old one, before it becomes ready. After a failure,
+	// FinalizeWhenDue does that.
 	if upgradeErr == nil {
 		_ = r.advanceUpgrade(ctx)
 	}
@@ -191,9 +194,7 @@ func (r Records) RecordedFlags(id model.NodeID) (model.ReplicationOptions, bool)
 
 // RecordFlags records a node's --replicas and --write-quorum flags, which may change the cluster's settings; see
 // fsm.RecordFlags. RecordFlags returns model.ErrUnavailable if no leader commits the change in time.
-func (r Records) RecordFlags(
-	ctx context.Context, id model.NodeID, flags model.ReplicationOptions, upgraded bool,
-) error {
-	_, err := r.Log.Propose(ctx, fsm.RecordFlags{ID: id, Flags: flags, Upgraded: upgraded})
+func (r Records) RecordFlags(ctx context.Context, id model.NodeID, flags model.ReplicationOptions) error {
+	_, err := r.Log.Propose(ctx, fsm.RecordFlags{ID: id, Flags: flags, Upgraded: r.PredatesReplication})
 	return err
 }

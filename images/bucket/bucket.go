@@ -220,8 +220,13 @@ func (s *session) run(ctx context.Context) {
 	work.Wait()
 }
 
-// repeat calls step every second, and with pauses of up to maxPause while it fails.
+// repeat calls step every second, and with pauses of up to maxPause while it fails. The steps change the state, so
+// they begin once it is migrated.
 func (s *session) repeat(ctx context.Context, last *fault, maxPause time.Duration, step func(context.Context) error) {
+	if s.cfg.State.WaitMigrated(ctx) != nil {
+		return
+	}
+
 	for pause := time.Second; wait.Sleep(ctx, pause) == nil; {
 		err := step(ctx)
 		if ctx.Err() != nil {

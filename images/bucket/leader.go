@@ -258,9 +258,6 @@ func (s *session) snapshot(ctx context.Context, folder *s3.Folder) error {
 	if len(missing) > 0 {
 		s.cfg.Logger.Warn("the snapshot is incomplete", "images", record.Incomplete)
 	}
-	if s.cfg.State.Level() < fsm.LevelOf(record) {
-		record.Incomplete = nil
-	}
 	return s.propose(ctx, record)
 }
 

@@ -104,8 +104,7 @@ func (e *evictor) run(ctx context.Context) {
 			}
 		}
 
-		isSeparate := e.m.quotas.separate(ctx)
-		for _, lacking := range e.m.quotas.exceeded(isSeparate) {
+		for _, lacking := range e.m.quotas.exceeded() {
 			attempt(budget{policy: lacking.policy.Key()}, func() error { return e.m.quotas.evict(ctx, lacking, addition{}) })
 		}
 	})

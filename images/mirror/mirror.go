@@ -94,10 +94,13 @@ func New(cfg Config) *Mirror {
 func (m *Mirror) Run(ctx context.Context) error {
 	waitForTasks := m.tasks.allow(ctx)
 
-	var work sync.WaitGroup
-	work.Go(func() { m.Syncer.run(ctx) })
-	work.Go(func() { m.evictor.run(ctx) })
-	work.Wait()
+	// Pulls need the tasks at once. Syncs and evictions change the state, so they wait until it is migrated.
+	if m.cfg.State.WaitMigrated(ctx) == nil {
+		var work sync.WaitGroup
+		work.Go(func() { m.Syncer.run(ctx) })
+		work.Go(func() { m.evictor.run(ctx) })
+		work.Wait()
+	}
 
 	waitForTasks()
 	for _, c := range m.settings().clients {

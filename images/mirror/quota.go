@@ -225,20 +225,9 @@ func (m *Mirror) topImage(repo oci.Repo, d digest.Digest) digest.Digest {
 	}
 }
 
-// separate proposes fsm.SeparateMirrorQuotas if that is still to be done, and reports whether it is in effect. The
-// command is refused until all nodes are upgraded.
-func (q *quotas) separate(ctx context.Context) bool {
-	if done, err := q.m.cfg.State.HasSeparateMirrorQuotas(); err != nil || done {
-		return done
-	}
-
-	_, err := q.m.cfg.Log.Propose(ctx, fsm.SeparateMirrorQuotas{})
-	return err == nil
-}
-
 // exceeded returns the quotas from which mirrored content has to be evicted, because pushes have taken its space or the
-// quota was lowered. While mirrored content still counts against pushes, it must also leave them some headroom.
-func (q *quotas) exceeded(isSeparate bool) []shortfall {
+// quota was lowered.
+func (q *quotas) exceeded() []shortfall {
 	policies, _ := q.m.cfg.State.Policies() // If the state can't be read, nothing can be evicted either.
 
 	var all []shortfall
@@ -247,15 +236,8 @@ func (q *quotas) exceeded(isSeparate bool) []shortfall {
 			continue
 		}
 
-		excess := policy.Used - policy.Quota
-		if isSeparate {
-			mirrored, _ := q.m.cfg.State.MirroredUsage(policy.Key())
-			excess = min(excess, mirrored)
-		} else {
-			excess += policy.Quota / quotaHeadroom
-		}
-
-		if excess > 0 {
+		mirrored, _ := q.m.cfg.State.MirroredUsage(policy.Key())
+		if excess := min(policy.Used-policy.Quota, mirrored); excess > 0 {
 			all = append(all, shortfall{policy: policy, bytes: excess})
 		}
 	}

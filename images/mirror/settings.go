@@ -128,12 +128,8 @@ func (m *Mirror) Put(ctx context.Context, caller propose.Caller, u Upstream) err
 		return err
 	}
 
-	if _, err := log.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: u.Generation}); err != nil {
-		return err
-	}
-
-	m.quotas.separate(ctx) // If this fails, the leader tries again later.
-	return nil
+	_, err = log.Propose(ctx, caller, fsm.PutDocument{Document: document, Expected: u.Generation})
+	return err
 }
 
 // checkedDocument returns the stored form of an upstream, or the reason why it can't join the upstreams in all.

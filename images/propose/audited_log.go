@@ -28,8 +28,8 @@ func WithAuditTrail(ctx context.Context, trail AuditTrail) context.Context {
 type AuditedLog struct{ Log }
 
 // Propose is like Log.Propose, and returns the same errors. It proposes the command without a record if ctx has no
-// AuditTrail. It also does so while a state of version 0.1.0 lists a member that hasn't started since, because that
-// member couldn't be removed otherwise.
+// AuditTrail. It also does so for a change of the members while the stored data is too old to have an audit log,
+// because the migration of that data may wait for the removal of a dead member.
 func (l AuditedLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	trail, ok := ctx.Value(auditTrailKey{}).(AuditTrail)
 	if !ok {
@@ -42,7 +42,7 @@ func (l AuditedLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, e
 	}
 
 	result, err := l.Log.Propose(ctx, fsm.Audited{Record: record, Command: cmd})
-	if errors.Is(err, model.ErrNeedsUpgrade) {
+	if errors.Is(err, model.ErrNeedsUpgrade) && fsm.TraitsOf(cmd).Has(fsm.Membership) {
 		return l.Log.Propose(ctx, cmd)
 	}
 	if err != nil {

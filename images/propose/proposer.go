@@ -1,11 +1,9 @@
 package propose
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -94,57 +92,6 @@ func (p *Proposer) submit(ctx context.Context, id fsm.CommandID, cmd fsm.Command
 		_ = p.Cluster.WaitAppliedEverywhere(ctx, index) // The command has succeeded even if some nodes lag behind.
 	}
 	return result, nil
-}
-
-// checkLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use a command: every member
-// must be able to apply it, and the upgrade to its level must have been finalized. checkLevel returns
-// model.ErrUnavailable if it needs a quorum to find out, and there is none.
-func (p *Proposer) checkLevel(ctx context.Context, cmd fsm.Command) error {
-	level := fsm.LevelOf(cmd)
-	if _, finalizes := fsm.Unwrap(cmd).(fsm.Finalize); finalizes {
-		return p.checkMembers(ctx, level)
-	}
-
-	if level == 1 || p.State.Level() >= level {
-		return nil
-	}
-	if level < fsm.FirstFinalizedLevel {
-		return p.checkMembers(ctx, level)
-	}
-
-	// Catch up, because the upgrade may have been finalized a moment ago.
-	if err := p.Current(ctx); err != nil {
-		return err
-	}
-	if p.State.Level() < level {
-		return model.ErrNotFinalized
-	}
-	return nil
-}
-
-// checkMembers returns the error of model.NeedsUpgrade unless every member can apply commands of the given level. This
-// matters during upgrades, because a node stops when it meets an unknown command. A member that hasn't recorded its
-// level yet counts as too old.
-func (p *Proposer) checkMembers(ctx context.Context, level int) error {
-	// Catch up first, because a node may have joined a moment ago.
-	if err := p.Cluster.ReadIndex(ctx); err != nil {
-		return cluster.AsUnavailable(err)
-	}
-
-	nodes, err := p.State.Nodes()
-	if err != nil {
-		return err
-	}
-
-	for _, member := range p.Cluster.Members() {
-		supportsLevel := slices.ContainsFunc(nodes, func(node model.Node) bool {
-			return node.ID == member.ID && node.Level >= level
-		})
-		if !supportsLevel {
-			return model.NeedsUpgrade(cmp.Or(member.Name, string(member.ID)))
-		}
-	}
-	return nil
 }
 
 // Current waits until the local state includes every change that was acknowledged before the call. It returns

@@ -99,12 +99,6 @@ func newRSAKey(public *rsa.PublicKey) (Key, error) {
 	return Key{public: public, der: der}, err
 }
 
-// IsRSA reports whether k is an RSA key.
-func (k Key) IsRSA() bool {
-	_, isRSA := k.public.(*rsa.PublicKey)
-	return isRSA
-}
-
 // PEM returns the key in PEM format, as cosign writes it to cosign.pub.
 func (k Key) PEM() string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: k.der}))

@@ -105,7 +105,7 @@ func TestBothEncodingsOfAnRSAKeyAreTheSameKey(t *testing.T) {
 	pkcs1 := encodePEM("RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(want.public.(*rsa.PublicKey)))
 
 	keys, err := ParseKeys(pkcs1)
-	if err != nil || keys[0].PEM() != want.PEM() || !keys[0].IsRSA() {
+	if err != nil || keys[0].PEM() != want.PEM() {
 		t.Errorf("ParseKeys of a key in PKCS #1 = %v, %v, want the same RSA key as in cosign.pub", keys, err)
 	}
 }

@@ -26,7 +26,7 @@ const (
 	expiringNote = "untagged images that the source is going to garbage collect aren't pinned, so they may expire " +
 		"here too; to pin any of them, name them with --digests"
 	originNote = "the untagged images count as pushed by digest, because recording their former tags and which of them " +
-		"were deleted needs the admin permission and a finalized upgrade; before that upgrade, unpinned images expire"
+		"were deleted needs the admin permission"
 )
 
 // listUntagged returns the manifests that the source lists without a tag, except those that the transfer has handled.

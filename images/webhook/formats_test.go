@@ -98,7 +98,7 @@ func TestCheckRejectsInvalidWebhooksWithoutRevealingSecrets(t *testing.T) {
 		"not an event":    func(w *Webhook) { w.Types = []string{"push"} },
 		"a whole segment": func(w *Webhook) { w.Repositories = []string{"a**/x"} },
 	} {
-		w := NewWebhook("argo").WithDefaults("", nil)
+		w := NewWebhook("argo").WithDefaults("")
 		if w.URL, w.Registry = "https://argocd.lan/hunter2", "https://r.lan"; w.Check() != nil {
 			t.Fatalf("Check of a valid webhook = %v, want no error", w.Check())
 		}

@@ -129,15 +129,14 @@ func (w Webhook) network() egress.Network {
 var validName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
 
 // WithDefaults returns the webhook in the form in which it is stored: empty settings get their defaults, and the other
-// settings are normalized. defaultRegistry is used if the webhook names no registry, and may be empty. allTypes lists
-// the types of events that the cluster records.
-func (w Webhook) WithDefaults(defaultRegistry string, allTypes []string) Webhook {
+// settings are normalized. defaultRegistry is used if the webhook names no registry, and may be empty.
+func (w Webhook) WithDefaults(defaultRegistry string) Webhook {
 	w.Format = cmp.Or(w.Format, FormatCloudEvents)
 	w.Severity = strings.ToLower(w.Severity)
 
 	switch {
 	case len(w.Types) > 0:
-		w.Types = ExpandEventTypes(w.Types, allTypes)
+		w.Types = ExpandEventTypes(w.Types)
 	case w.filtersFindings():
 		w.Types = []string{fsm.EventVulnerable}
 	default:
@@ -153,10 +152,10 @@ func (w Webhook) WithDefaults(defaultRegistry string, allTypes []string) Webhook
 }
 
 // ExpandEventTypes converts the event types that a user has typed to those of package fsm. A name may have the prefix
-// "pier.", as in CloudEvents, and "all" stands for allTypes. Unknown names are left for fsm.EventFilter.Check.
-func ExpandEventTypes(names, allTypes []string) []string {
+// "pier.", as in CloudEvents, and "all" stands for every type. Unknown names are left for fsm.EventFilter.Check.
+func ExpandEventTypes(names []string) []string {
 	if slices.Contains(names, "all") {
-		return allTypes
+		return fsm.EventTypes
 	}
 
 	var types []string

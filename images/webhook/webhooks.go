@@ -121,9 +121,6 @@ func (ws *Webhooks) check(hook Webhook) error {
 	if hook.Registry == "" {
 		return ErrNoRegistry
 	}
-	if hook.WantsFindings() && ws.cfg.State.Level() < fsm.FindingsLevel {
-		return model.ErrNotFinalized
-	}
 	return nil
 }
 

@@ -46,7 +46,7 @@ func (e *UnavailableError) Unwrap() []error {
 	return []error{ErrUnavailable, e.Err}
 }
 
-// ErrNeedsUpgrade matches the errors that NeedsUpgrade returns.
+// ErrNeedsUpgrade matches the errors that NeedsUpgrade and NotMigrated return.
 var ErrNeedsUpgrade = errors.New("a node needs a newer version of pier")
 
 // ErrNotFinalized refuses a feature that would keep an upgrade from being rolled back. It matches ErrNeedsUpgrade.
@@ -60,4 +60,15 @@ var ErrNotFinalized error = &UnavailableError{
 func NeedsUpgrade(node string) error {
 	const text = "this change needs a newer version of pier on node %s; upgrade that node, then try again"
 	return &UnavailableError{Reason: fmt.Sprintf(text, node), Err: ErrNeedsUpgrade}
+}
+
+// NotMigrated returns an *UnavailableError for a change that must wait until the cluster's data has been migrated. node
+// names a member for which the migration waits, or is empty if there is none.
+func NotMigrated(node string) error {
+	reason := "the cluster is migrating its data; try again in a moment"
+	if node != "" {
+		reason = fmt.Sprintf("the cluster accepts no changes until node %s has started with this version of pier; "+
+			"upgrade or start that node, or remove it with `pier cluster remove`", node)
+	}
+	return &UnavailableError{Reason: reason, Err: ErrNeedsUpgrade}
 }

@@ -26,8 +26,7 @@ const (
 )
 
 // HeaderCause and HeaderFormerTag are optional headers in the PUT request for a manifest without a tag, and hold its
-// Origin. They need the admin permission on the repository and a finalized upgrade, so the response repeats HeaderCause
-// if they were applied.
+// Origin. They need the admin permission on the repository, so the response repeats HeaderCause if they were applied.
 const (
 	HeaderCause     = "Pier-Cause"
 	HeaderFormerTag = "Pier-Former-Tag"

@@ -131,6 +131,7 @@ var promiseTests = map[string][]string{
 	"[rolling upgrade]": {
 		"promises.TestRollingRestartFailsNoRequest",
 		"promises.TestAdministratorFinalizesAnUpgrade",
+		"promises.TestOldDataIsMigratedWhenItsLastNodeStarts",
 		"fsm.TestReplayReleasedLogs",
 	},
 	// This test counts allocations. BenchmarkMillionTags measures the times.

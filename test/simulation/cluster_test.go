@@ -99,7 +99,7 @@ func (s *simulation) startCluster(shape topology) {
 
 	level := fsm.Level
 	if s.oneIn(4) {
-		level = pick(s, []int{fsm.UntaggedLevel - 1, fsm.UntaggedLevel - 1, fsm.Level - 1})
+		level = pick(s, []int{fsm.MinLevel - 1, fsm.Level - 1})
 		s.notef("the nodes claim to run a version with command level %d", level)
 	}
 

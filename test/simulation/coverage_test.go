@@ -18,7 +18,7 @@ const (
 	hiddenFileReturns = "garbage collection puts a hidden file back"
 	snapshotInstalled = "a member that fell behind the log installs a snapshot"
 	upgradeFinalized  = "an upgrade is finalized"
-	untaggedFinalized = "an upgrade is finalized between changes of untagged images"
+	stateMigrated     = "a state of an old level is migrated"
 	ruleExpires       = "the keep-untagged rule lets an image go"
 	pullExtendsRule   = "a collection meets an untagged image that only a pull keeps"
 	keptForever       = "an untagged image is kept forever"
@@ -39,7 +39,7 @@ var rareBranches = []rareBranch{
 	{name: snapshotInstalled},
 	{name: uploadTailed},
 	{name: upgradeFinalized},
-	{name: untaggedFinalized},
+	{name: stateMigrated},
 	{name: ruleExpires},
 	{name: pullExtendsRule},
 	{name: keptForever},

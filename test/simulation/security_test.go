@@ -23,7 +23,6 @@ import (
 
 	"pier/api/client"
 	"pier/cluster/transport"
-	"pier/fsm"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
 	testimage "pier/test/kit/image"
@@ -228,7 +227,7 @@ func requireSignatures(s *simulation) bool {
 		}
 	}
 
-	tester, key := s.newName("tester"), s.newSigningKey(via)
+	tester, key := s.newName("tester"), pick(s, []func() cosign.Key{cosign.NewKey, cosign.NewRSAKey})()
 	mustCall(s, client.AddSigner, client.Signer{Name: tester, Keys: []string{key.Public()}})
 	policy := client.Policy{Pattern: repo, Signers: []string{"vendor", tester}, SignedTags: []string{"stable"}}
 	mustCall(s, client.SetPolicy, policy)
@@ -269,15 +268,6 @@ func requireSignatures(s *simulation) bool {
 	return true
 }
 
-// newSigningKey returns an ECDSA key or an RSA key. The cluster accepts the latter only after its finalization.
-func (s *simulation) newSigningKey(via *node) cosign.Key {
-	newKey := pick(s, []func() cosign.Key{cosign.NewKey, cosign.NewRSAKey})
-	if via.State().Level() < 5 {
-		return cosign.NewKey()
-	}
-	return newKey()
-}
-
 // collectBesideRelease gives one platform of a signed image a tag, deletes the image's own tag, and collects the
 // repository's garbage at once. That must remove another untagged image, but leave the platform signed.
 func (s *simulation) collectBesideRelease(via *node, signed image, guest *harness.Client) {
@@ -297,11 +287,8 @@ func (s *simulation) collectBesideRelease(via *node, signed image, guest *harnes
 		s.must("delete a tag", err)
 	}
 
-	// Until an upgrade is finalized, a collection skips the whole repository, because it can't spare single images.
-	removesJunk := via.State().Level() >= fsm.UntaggedLevel
-
 	request := client.CollectRequest{Repository: signed.Repo, Trash: s.oneIn(2)}
-	if call(s, s.anyNode(), client.Collect, request) == nil && removesJunk {
+	if call(s, s.anyNode(), client.Collect, request) == nil {
 		s.sleep(propagationTime)
 		_, _, err := via.patient.Want(http.StatusNotFound, http.MethodGet, digestPath(junk), nil)
 		s.must("find that a collected image is gone", err)

@@ -130,6 +130,7 @@ func start(t *testing.T, seed uint64, reached *coverage) *simulation {
 
 	s.beginStep("start")
 	s.startCluster(topologies[seed%uint64(len(topologies))])
+	s.migrate()
 	s.addAccounts()
 	s.addPolicies()
 	s.addUpstreams()

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"time"
 
 	"pier/api/client"
 	"pier/fsm"
@@ -13,6 +14,33 @@ import (
 // stateAlarms counts how often a node has reported a damaged or disputed state.
 func (x *node) stateAlarms() int {
 	return x.Logged(`msg="this node's state is damaged"`) + x.Logged(`msg="the nodes' states differ`)
+}
+
+// migrate restarts the nodes of a cluster that has started with a level below fsm.MinLevel. Until the last one has a
+// newer version, the cluster must refuse changes. It must then accept them by itself, also if nodes crash meanwhile.
+func (s *simulation) migrate() {
+	if s.nodes[0].Level >= fsm.MinLevel {
+		return
+	}
+
+	policy := client.Policy{Pattern: "migrated/**", KeepUntagged: "30d"}
+	for _, i := range s.random.Perm(len(s.nodes)) {
+		if call(s, s.anyNode(), client.SetPolicy, policy) == nil {
+			s.failf("the cluster accepts a change although %s has an old version", s.nodes[i])
+		}
+
+		s.nodes[i].Level = fsm.Level - 1
+		s.crash(s.nodes[i])
+		s.boot(s.nodes[i])
+		s.sleep(s.duration(3 * time.Second))
+	}
+
+	s.crash(s.anyNode())
+	s.heal()
+	s.require(retryTimeout, "the state isn't migrated", func() error {
+		return call(s, s.anyNode(), client.SetPolicy, policy)
+	})
+	s.recordCoverage(stateMigrated)
 }
 
 // finishUpgrade upgrades and finalizes a cluster that has started with the previous command level, while clients push.

@@ -12,7 +12,6 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/internal/model"
 )
 
@@ -21,7 +20,7 @@ import (
 
 const (
 	forever = math.MaxInt32
-	// onlyUndo is the shortest rule, which also describes a cluster before its finalization.
+	// onlyUndo is the shortest rule.
 	onlyUndo = 1
 	// pullHours is how long a pull protects an image, and leaseHours how long other leases and a change of the rule do.
 	pullHours  = 48
@@ -66,9 +65,6 @@ func keepUntaggedImages(s *simulation) bool {
 	}
 
 	m := &untaggedModel{simulation: s, name: s.newName("brief/kept"), rule: forever}
-	if !m.isFinalized() {
-		m.rule = onlyUndo
-	}
 
 	// This tag keeps the repository from disappearing.
 	s.pushUntracked(m.name, "anchor")
@@ -85,8 +81,6 @@ func keepUntaggedImages(s *simulation) bool {
 	m.finish()
 	return true
 }
-
-func (m *untaggedModel) isFinalized() bool { return m.leader().State().Level() >= fsm.UntaggedLevel }
 
 func (m *untaggedModel) now() int { return int(m.clusterHour()) }
 
@@ -186,7 +180,7 @@ func (m *untaggedModel) pushAgain() {
 	}
 
 	candidates := filter(m.safeImages(), func(img *modelImage) bool { return len(img.tags) == 0 && !img.isCache })
-	if len(candidates) == 0 || !m.isFinalized() {
+	if len(candidates) == 0 {
 		return
 	}
 
@@ -224,9 +218,6 @@ func (m *untaggedModel) pullImage() {
 // keeps the image. The other actions hardly ever fall into this order by chance.
 func (m *untaggedModel) pullHalfway() {
 	const rule = 10
-	if !m.isFinalized() {
-		return
-	}
 
 	m.setRule(rule)
 	m.pushByDigest()
@@ -254,10 +245,6 @@ func (m *untaggedModel) pullByDigest(img *modelImage) {
 }
 
 func (m *untaggedModel) changeRule() {
-	if !m.isFinalized() {
-		m.finalize()
-		return
-	}
 	m.setRule(pick(m.simulation, []int{onlyUndo, 10, 40, 70, forever}))
 }
 
@@ -272,23 +259,6 @@ func (m *untaggedModel) setRule(hours int) {
 	m.dropRemoved()
 	m.rule = hours
 	m.changed = m.now()
-}
-
-// finalize ends the upgrade. The default rule then also applies to the images that are already untagged.
-func (m *untaggedModel) finalize() {
-	m.finishUpgrade()
-	m.dropRemoved()
-
-	// Pier can't always tell any longer that a tag was deleted, or that a manifest was a platform.
-	isDeleted := func(img *modelImage) bool { return len(img.tags) == 0 && !img.isCovered && !img.isCache }
-	m.images = slices.DeleteFunc(m.images, isDeleted)
-	m.leftovers = nil
-
-	m.rule = forever
-	for _, img := range m.images {
-		img.untagged.to = m.now()
-	}
-	m.recordCoverage(untaggedFinalized)
 }
 
 func (m *untaggedModel) wait() { m.skipHours(pick(m.simulation, []uint32{2, 5, 12, 30})) }

@@ -29,11 +29,6 @@ func (a *Accounts) SetOwnerLimits(
 		return images.OwnerLimits{}, invalid(err)
 	}
 
-	// The lifetime needs this level, but fsm.LevelOf doesn't look into a document's body.
-	if limits.RobotLifetime > 0 && a.state.Level() < fsm.FirstFinalizedLevel {
-		return images.OwnerLimits{}, model.ErrNotFinalized
-	}
-
 	body, err := json.Marshal(limits)
 	if err != nil {
 		return images.OwnerLimits{}, err

@@ -71,7 +71,7 @@ func checkUnlocked(s Session, robot fsm.Principal) error {
 }
 
 // updateLock locks or unlocks a namespace's robot that the request has just disabled or enabled.
-func (a *Accounts) updateLock(s Session, robot *fsm.Principal) error {
+func updateLock(s Session, robot *fsm.Principal) error {
 	switch {
 	case !robot.Disabled:
 		if err := checkUnlocked(s, *robot); err != nil {
@@ -80,8 +80,6 @@ func (a *Accounts) updateLock(s Session, robot *fsm.Principal) error {
 		robot.Locked = false
 	case s.IsTenant():
 		// Disabling the robot again doesn't take the lock over.
-	case a.state.Level() < 4:
-		s.Warn("the robot's owners can enable it; to prevent that, disable it again after `pier cluster finalize`")
 	default:
 		robot.Locked = true
 	}

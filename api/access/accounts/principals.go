@@ -175,7 +175,7 @@ func (a *Accounts) ChangePrincipal(ctx context.Context, s Session, in client.Pri
 		}
 
 		if in.Disabled != nil {
-			if err := a.updateLock(s, p); err != nil {
+			if err := updateLock(s, p); err != nil {
 				return err
 			}
 		}

@@ -12,7 +12,6 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/propose"
-	"pier/internal/model"
 )
 
 // AddProvider adds or replaces an identity provider, and warns if that revokes the logins of its users.
@@ -120,8 +119,7 @@ func putProvider(ctx context.Context, s Session, settings client.Provider, repla
 	return err
 }
 
-// PlanProvider says whose logins AddProvider would revoke, without changing anything. Like AddProvider, it returns
-// model.ErrNotFinalized for settings that older nodes would ignore.
+// PlanProvider says whose logins AddProvider would revoke, without changing anything.
 func (a *Accounts) PlanProvider(ctx context.Context, s Session, in client.Provider) (client.ProviderEffect, error) {
 	effect, _, err := a.planEdit(ctx, s, in)
 	return effect, err
@@ -137,11 +135,6 @@ func (a *Accounts) planEdit(
 		return effect, nil, err
 	}
 
-	isFinalized := a.state.Level() >= fsm.LevelOf(fsm.EditProvider{})
-	if len(settings.RequireGroups) > 0 && !isFinalized {
-		return effect, nil, model.ErrNotFinalized
-	}
-
 	i := slices.IndexFunc(snapshot.Providers, func(old sso.Provider) bool { return old.Name == settings.Name })
 	if i < 0 {
 		return effect, nil, nil
@@ -149,10 +142,7 @@ func (a *Accounts) planEdit(
 	old := snapshot.Providers[i]
 
 	edit = &fsm.EditProvider{Name: old.Name, Expected: old.Generation}
-	effect.Reason = "the cluster's upgrade isn't finalized"
-	if isFinalized {
-		effect.Reason, edit.OnlyGroups = sso.Revocation(old, sso.Provider{Provider: settings})
-	}
+	effect.Reason, edit.OnlyGroups = sso.Revocation(old, sso.Provider{Provider: settings})
 	effect.Everyone = effect.Reason != "" && len(edit.OnlyGroups) == 0
 
 	for _, user := range snapshot.Stored.Principals {

@@ -68,8 +68,7 @@ func (b bindings) recordBriefly(ctx context.Context, user auth.Caller, nextComma
 	}
 }
 
-// recordGroupsCommand returns nil if the groups are up to date, if the user has no active account, or if the upgrade
-// hasn't been finalized.
+// recordGroupsCommand returns nil if the groups are up to date, or if the user has no active account.
 func (b bindings) recordGroupsCommand(before, snap *Snapshot, user auth.Caller) fsm.Command {
 	account, ok := snap.Permissions.FromProvider(user, b.control.Now())
 	if !ok || account.Generation == 0 {
@@ -85,11 +84,7 @@ func (b bindings) recordGroupsCommand(before, snap *Snapshot, user auth.Caller) 
 		return nil
 	}
 
-	cmd := fsm.RecordLoginGroups{User: account.Name, Groups: groups}
-	if b.control.state.Level() < fsm.LevelOf(fsm.RecordLoginGroups{}) {
-		return nil
-	}
-	return cmd
+	return fsm.RecordLoginGroups{User: account.Name, Groups: groups}
 }
 
 // directories records the groups in every response of an LDAP directory. It sits below the password cache, so that a

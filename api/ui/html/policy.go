@@ -17,8 +17,7 @@ type Policy struct {
 
 	// Undo is the undo period.
 	Undo time.Duration
-	// KeepsUntagged reports whether the keep-untagged rule applies. UntaggedLimit is its period, or 0 for forever.
-	KeepsUntagged bool
+	// UntaggedLimit is the period of the keep-untagged rule, or 0 for forever.
 	UntaggedLimit time.Duration
 	// Mirrored reports that the rule doesn't apply because the repository is mirrored.
 	Mirrored bool

@@ -104,8 +104,6 @@ type planner struct {
 
 	// needsRegistry is set if each webhook must name the registry's host, because the node has no default for it.
 	needsRegistry bool
-	// eventTypes lists the types of events that the cluster records.
-	eventTypes []string
 	// endingLists names the in-use lists whose owners the plan removes.
 	endingLists []string
 }

@@ -12,7 +12,6 @@ import (
 
 	"pier/api/client"
 	"pier/images"
-	"pier/internal/model"
 )
 
 func (p *planner) signerName(s client.Signer) string {
@@ -30,7 +29,7 @@ func (p *planner) signers(ctx context.Context) changes {
 		limit: p.limitFor(images.MaxSigners, images.MaxPerTeam),
 		name:  p.signerName,
 		put: func(c *Change, old *client.Signer, s client.Signer) error {
-			return p.putSigner(ctx, c, old, s)
+			return p.putSigner(c, old, s)
 		},
 		remove: func(c *Change, s client.Signer) error {
 			for _, policy := range p.current.others.Policies {
@@ -85,7 +84,7 @@ func (p *planner) usableSigners() map[string]client.Signer {
 }
 
 // putSigner plans the creation of a signer, or the replacement of its keys if old isn't nil.
-func (p *planner) putSigner(ctx context.Context, c *Change, old *client.Signer, s client.Signer) error {
+func (p *planner) putSigner(c *Change, old *client.Signer, s client.Signer) error {
 	signer, err := images.ParseSigner(p.signerName(s), s.Keys)
 	if err != nil {
 		return err
@@ -93,14 +92,6 @@ func (p *planner) putSigner(ctx context.Context, c *Change, old *client.Signer, 
 	if signer.Namespace() != p.Namespace {
 		return fmt.Errorf("the signer belongs in the file of the namespace %s; give a name without a slash",
 			signer.Namespace())
-	}
-
-	// The cluster's own refusal would come too late, because an interim step has removed the old keys by then.
-	if signer.HasRSAKey {
-		p.readWebhookDefaults(ctx)
-		if p.isBelowLevel5() {
-			return model.ErrNotFinalized
-		}
 	}
 
 	s.Name = signer.Name

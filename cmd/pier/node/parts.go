@@ -288,13 +288,13 @@ func (p *parts) run(ctx context.Context) error {
 		fsm.NewCompactor(p.state.State, p.opts.Logger, &p.outcomes).Run,
 		p.cluster.Run,
 		p.records.FinalizeWhenDue,
-		p.images.Run,
+		p.afterMigration(p.images.Run),
 		p.images.Reports.Run,
 		p.overview.Run,
 		p.mirror.Run,
-		p.hooks.Sender.Run,
+		p.afterMigration(p.hooks.Sender.Run),
 		p.api.Run,
-		p.addFirstUser,
+		p.afterMigration(p.addFirstUser),
 		p.checkState,
 		p.followCatchUp,
 		p.markReadiness,
@@ -311,6 +311,16 @@ func (p *parts) run(ctx context.Context) error {
 	}
 
 	return err
+}
+
+// afterMigration delays a worker whose commands the cluster would refuse until its state is migrated.
+func (p *parts) afterMigration(worker func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		if err := p.state.WaitMigrated(ctx); err != nil {
+			return err
+		}
+		return worker(ctx)
+	}
 }
 
 // addFirstUser waits until the node is ready, and then creates the administrator that --admin-user names.
@@ -443,7 +453,6 @@ func (p *parts) apiStats() api.NodeStats {
 		StateInstalls: p.state.Installs(),
 		StateChecked:  p.state.Checked(),
 		StateDamaged:  p.state.Halted() != nil || p.state.Dispute() != nil,
-		StateCompared: p.state.Level() >= fsm.ChecksumLevel,
 		StateAgreed:   p.cluster.StateAgreed(),
 		StateFile:     p.state.CompactionStats(),
 

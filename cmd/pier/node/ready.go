@@ -47,6 +47,9 @@ func (p *parts) ready(push bool) error {
 	if err := p.checkApplying(); err != nil {
 		return err
 	}
+	if !p.state.IsMigrated() {
+		return errors.New("the cluster accepts no changes until all its nodes have started; see `pier cluster status`")
+	}
 
 	return p.blobs.CheckPush(context.Background())
 }

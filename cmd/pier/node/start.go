@@ -50,6 +50,8 @@ func (p *parts) open(ctx context.Context, n *Node) error {
 		DefaultCapacity: !p.cfg.Capacity.Explicit,
 		Booted:          p.dropFormerState,
 		Outcomes:        &p.outcomes,
+
+		PredatesReplication: p.state.PredatesReplication(),
 	}
 	p.cluster, err = cluster.New(p.clusterConfig(n, secrets, peerMux), p.state, p.records, replicas)
 	if err != nil {

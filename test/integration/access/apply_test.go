@@ -1,7 +1,6 @@
 package access
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,9 +8,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/apply"
-	"pier/cmd/pier/config"
 	"pier/fsm"
-	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -190,35 +187,6 @@ func TestApplyAsksBeforeItRevokesTokens(t *testing.T) {
 		}
 		if asks, oldest := applyMap("{B: b}"); !asks || oldest == first {
 			t.Errorf("removing a mapping: asks = %t, revokes = %t; want both", asks, oldest != first)
-		}
-	})
-}
-
-// Replacing all keys of a signer first removes the old ones, so a refusal after that step would block every image.
-func TestApplyRefusesAnRSAKeyBeforeItChangesAnything(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		level := 4
-		c := harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) { x.Level = level })
-		g := &securedCluster{Cluster: c}
-		old := client.Signer{Name: "release", Keys: []string{cosign.NewKey().Public()}}
-		c.Must(client.AddSigner.Run(t.Context(), c.Nodes[0].Control(), old))
-
-		file := fmt.Sprintf("signers: [{name: release, keys: [%q]}]", cosign.NewRSAKey().Public())
-		if _, err := g.planFile(file); !errors.Is(err, model.ErrNotFinalized) {
-			t.Errorf("the plan before the finalization fails with %v, want %v", err, model.ErrNotFinalized)
-		}
-
-		c.Nodes[0].Stop()
-		level = fsm.Level
-		c.Nodes[0].Start()
-		c.Eventually("the upgrade is finalized", func() bool {
-			return client.FinalizeUpgrade.Run(t.Context(), c.Nodes[0].Control(), client.None{}) == nil
-		})
-
-		changes, err := g.planFile(file)
-		c.Must(err)
-		for _, change := range changes {
-			c.Must(change.Run(t.Context()))
 		}
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/test/kit/bubble"
 )
 
@@ -16,12 +15,6 @@ func TestOwnersCantEnableRobotsThatAnAdministratorDisabled(t *testing.T) {
 			t.Helper()
 			f.post(status, user, client.ChangePrincipal.Path, client.PrincipalChange{Name: "pay-ci", Disabled: &disabled})
 		}
-
-		// Until the upgrade is finalized, an owner can enable a robot that an administrator has disabled, as in version
-		// 0.3.0.
-		setDisabled(200, "root", true)
-		setDisabled(200, "alice", false)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 
 		setDisabled(200, "root", true)
 		setDisabled(200, "alice", true)

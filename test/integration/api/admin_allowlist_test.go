@@ -70,9 +70,6 @@ func TestOwnersOnlyTightenScanRules(t *testing.T) {
 			}
 		}
 
-		f.post(503, "root", set, gate("**", "critical"))
-		f.Propose(fsm.Finalize{To: fsm.Level})
-
 		f.post(403, "alice", set, client.Policy{Pattern: "pay/**", MaxScanAge: "8d"})
 		f.post(200, "root", set, client.Policy{Pattern: "**", MaxScanAge: "30d"})
 		f.post(200, "alice", set, client.Policy{Pattern: "pay/**", MaxScanAge: "8d"})

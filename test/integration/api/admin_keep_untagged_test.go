@@ -2,7 +2,6 @@ package api
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"pier/api/client"
@@ -17,7 +16,6 @@ import (
 func TestOwnersOnlyLengthenAnImposedKeepUntagged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := withPaymentsTeam(t)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.User("nina", "owner:payments/web/**")
 
 		for _, step := range []struct {
@@ -108,37 +106,9 @@ func TestShorterKeepUntaggedPreviewsWhatWillGo(t *testing.T) {
 	})
 }
 
-func TestKeepUntaggedWaitsForTheFinalization(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c := startAtLevel(t, fsm.UntaggedLevel-1)
-		admin := c.Nodes[0].Control()
-
-		policy := client.Policy{Pattern: "**", KeepUntagged: "30d"}
-		setErr := client.SetPolicy.Run(t.Context(), admin, policy)
-		testErr := client.TestPolicy.Run(t.Context(), admin, client.PolicyTest{Policy: policy})
-		for _, err := range []error{setErr, testErr} {
-			if !strings.Contains(fmt.Sprint(err), "finaliz") {
-				t.Errorf("the error for keep-untagged = %v, want one about the finalization", err)
-			}
-		}
-
-		// A form sends its empty fields as rules to unset.
-		ordinary := client.Policy{Pattern: "**", KeepLast: 1, Unset: []string{"undo", "keep-untagged"}}
-		if effect, err := client.SetPolicy.Do(t.Context(), admin, ordinary); err != nil || effect.UntaggedStay {
-			t.Errorf("an ordinary change = %+v, %v, want success, and no claim that untagged images stay", effect, err)
-		}
-
-		rule, err := client.ExplainUntagged.Do(t.Context(), admin, client.AppliedPoliciesRequest{Repository: "app"})
-		if err != nil || rule != (client.UntaggedRule{}) {
-			t.Errorf("the rule before the finalization = %+v, %v, want none", rule, err)
-		}
-	})
-}
-
 func TestPagesEditAndExplainKeepUntagged(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		n := f.Nodes[0]
 		f.PushArtifact("pay/app", apitest.Runnable("latest"))
 		f.PushArtifact("pay/app", apitest.Runnable("latest"))

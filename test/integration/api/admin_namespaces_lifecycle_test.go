@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
@@ -217,8 +216,6 @@ func TestLifetimeLimitAppliesOnlyToNamespaceRobots(t *testing.T) {
 		f.addRobot("pay", "pay-old")
 
 		limit := client.OwnerLimitsChange{RobotLifetime: "30d"}
-		f.Want(f.Admin(client.SetOwnerLimits.Path, limit), 503, apierr.Unavailable)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		wantWarning(t, f.Admin(client.SetOwnerLimits.Path, limit), "pier robot extend pay-old --expires 30d")
 
 		f.post(400, "alice", client.AddRobot.Path, client.RobotRequest{Name: "pay-ci", TTL: "31d"})

@@ -40,7 +40,6 @@ func wantUntagged(t *testing.T, images []client.UntaggedImage, want ...digest.Di
 		got = append(got, digest.Digest(image.Digest))
 	}
 
-	slices.Sort(want)
 	if !slices.Equal(got, want) {
 		t.Fatalf("untagged images = %v, want %v", got, want)
 	}
@@ -73,7 +72,7 @@ func TestUntaggedListOmitsPlatformsAndAttachments(t *testing.T) {
 		}
 
 		images, _ := untaggedPages(f, "app")
-		wantUntagged(t, images, byDigest, replaced)
+		wantUntagged(t, images, replaced, byDigest)
 	})
 }
 
@@ -84,6 +83,7 @@ func TestUntaggedListGivesTheReasonsOfWhy(t *testing.T) {
 		root := f.As("root")
 		f.AddUpstream("example.org", client.UpstreamSettings{"url": "http://127.0.0.1:1"})
 
+		f.Want(f.Admin(client.SetPolicy.Path, client.Policy{Pattern: "**", KeepUntagged: "1h"}), 200, "")
 		f.Propose(putIndex("expiring", 1))
 		f.Propose(fsm.ImportManifest{Put: putIndex("pinned", 1), Keep: true})
 		f.Propose(fsm.CopyManifest{Upstream: "example.org", Put: putIndex("example.org/cached", 1), Cached: true})
@@ -128,7 +128,7 @@ func TestUntaggedListIsPaged(t *testing.T) {
 		for i := range 120 {
 			put := putIndex("app", i)
 			f.Propose(put)
-			want = append(want, put.Digest)
+			want = slices.Insert(want, 0, put.Digest) // The list begins with the newest image.
 		}
 
 		images, pages := untaggedPages(f, "app")
@@ -148,15 +148,23 @@ func TestUntaggedPageExaminesALimitedNumberOfManifests(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.New(t, 1, nil)
 
+		// Each push replaces the previous image, but a tagged index lists all of them apart from a few.
 		var want []digest.Digest
+		var listed []v1.Descriptor
 		for i := range 5200 {
-			put := putIndex("app", i, oci.Tag(fmt.Sprint(i)))
-			if i%200 == 0 {
-				put.Tags = nil
-				want = append(want, put.Digest)
-			}
+			put := putIndex("app", i, "latest")
 			f.Propose(put)
+
+			if i%200 == 0 {
+				want = slices.Insert(want, 0, put.Digest)
+			} else {
+				listed = append(listed, v1.Descriptor{MediaType: put.MediaType, Digest: put.Digest, Size: int64(len(put.Body))})
+			}
 		}
+
+		all := image.Index{Manifests: listed}.Build()
+		tags := []oci.Tag{"all"}
+		f.Propose(fsm.PutManifest{Repo: "app", Digest: all.Digest, MediaType: all.MediaType, Body: all.Body, Tags: tags})
 
 		images, pages := untaggedPages(f, "app")
 		wantUntagged(t, images, want...)

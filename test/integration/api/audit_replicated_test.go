@@ -10,7 +10,6 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
-	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -32,46 +31,34 @@ func readAs(f *apitest.Fixture, user string) client.AuditPage {
 	return apitest.Decode[client.AuditPage](f, f.Do("GET", "/api/v1/audit", nil, f.As(user)))
 }
 
-// levelLog is a replicated log that refuses commands above a given feature level, as a cluster with an older member
-// does. It records the commands that it accepts.
-type levelLog struct {
+// recordingLog is a replicated log that records its commands.
+type recordingLog struct {
 	*apitest.Log
-	level    int
 	commands chan fsm.Command
 }
 
-func (l levelLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
-	if fsm.LevelOf(cmd) > l.level {
-		return nil, model.NeedsUpgrade("old")
-	}
-
+func (l recordingLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
 	l.commands <- cmd
 	return l.Log.Propose(ctx, cmd)
 }
 
-// A change and its audit record are replicated in a single log entry. If a cluster member is too old for that, the
-// change still succeeds and is recorded in the node's local audit log.
 func TestChangeAndAuditRecordShareOneLogEntry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		for _, level := range []int{1, 2} {
-			f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
-			f.User("root")
-			log := levelLog{Log: f.Nodes[0].Log, level: level, commands: make(chan fsm.Command, 10)}
-			f.Nodes[0].UseLog(log)
+		f := apitest.WithAccess(t, 1, apitest.Audits(t, false))
+		f.User("root")
+		log := recordingLog{Log: f.Nodes[0].Log, commands: make(chan fsm.Command, 10)}
+		f.Nodes[0].UseLog(log)
 
-			postAs(f, "root", "/access/grant", someGrant)
-			lines := readAs(f, "root").Lines
-			if len(log.commands) != 1 || len(lines) != 1 || lines[0].Replicated != (level == 2) {
-				t.Errorf("level %d: got %d Raft entries and the audit lines %+v, want one of each, replicated only at level 2",
-					level, len(log.commands), lines)
-			}
+		postAs(f, "root", "/access/grant", someGrant)
+		lines := readAs(f, "root").Lines
+		if len(log.commands) != 1 || len(lines) != 1 || !lines[0].Replicated {
+			t.Errorf("got %d Raft entries and the audit lines %+v, want one entry with its line", len(log.commands), lines)
+		}
 
-			f.Do("POST", "/api/v1/access/revoke", []byte(strings.Replace(someGrant, "push", "pull", 1)), f.As("root"))
-			lines = readAs(f, "root").Lines
-			if len(lines) != 2 || lines[1].Replicated || lines[1].Status < 400 {
-				t.Errorf("level %d: after a refused command, the lines are %+v, want a second, unreplicated error line",
-					level, lines)
-			}
+		f.Do("POST", "/api/v1/access/revoke", []byte(strings.Replace(someGrant, "push", "pull", 1)), f.As("root"))
+		lines = readAs(f, "root").Lines
+		if len(lines) != 2 || lines[1].Replicated || lines[1].Status < 400 {
+			t.Errorf("after a refused command, the lines are %+v, want a second, unreplicated error line", lines)
 		}
 	})
 }

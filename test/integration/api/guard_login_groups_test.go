@@ -19,10 +19,6 @@ func TestEarlierSessionsLoseGroupsThatANewLoginLacks(t *testing.T) {
 		}
 
 		old := logIn("engineering")
-		if f.Nodes[1].State.Level() >= 3 {
-			t.Fatal("a login raised the state's level to 3 or more, want only commands that version 0.2.0 knows")
-		}
-		f.Propose(fsm.Finalize{To: fsm.Level})
 
 		logIn("engineering", "design")
 		version := f.Nodes[1].State.AccessVersion()
@@ -52,7 +48,6 @@ func TestEarlierSessionsLoseGroupsThatANewLoginLacks(t *testing.T) {
 func TestOvertakenLoginRestoresNoGroup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		logIn := func(groups ...string) string {
 			return bearerHeader(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": groups}))
 		}

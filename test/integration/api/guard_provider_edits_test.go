@@ -9,7 +9,6 @@ import (
 	"github.com/golang-jwt/jwt/v5"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -18,7 +17,6 @@ func TestEditsRevokeOnlyTheAffectedLogins(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
 		f.Grant("authenticated", "push:team/**")
-		f.Propose(fsm.Finalize{To: 3})
 
 		try := func(name, group string) apitest.Answer {
 			return logInAs(f, issuer, name, name, jwt.MapClaims{"groups": []string{group}})
@@ -41,8 +39,6 @@ func TestEditsRevokeOnlyTheAffectedLogins(t *testing.T) {
 		}
 
 		carol, dave, guest := logIn("carol", "staff"), logIn("dave", "staff"), logIn("guest", "customers")
-		wantContains(t, string(require("staff").Content), "finalize")
-		f.Propose(fsm.Finalize{To: fsm.Level})
 
 		f.Want(require(), 200, "")
 		carol(201)
@@ -77,7 +73,6 @@ func TestEditsRevokeOnlyTheAffectedLogins(t *testing.T) {
 func TestExplainKnowsTheGroupsOfTheLatestLogin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		bearerHeader(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": []string{"engineering"}}))
 
 		const path = "/api/v1/access/explain?subject=carol&right=push&repository=team/app"

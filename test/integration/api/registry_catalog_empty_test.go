@@ -9,16 +9,10 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/cmd/pier/config"
-	"pier/fsm"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
 )
-
-func startAtLevel(t *testing.T, level int) *harness.Cluster {
-	return harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) { x.Level = level })
-}
 
 // pushSignatures signs an image twice under the tag that cosign uses, and attaches a referrer to each platform, all
 // in the given repository.
@@ -55,11 +49,7 @@ func readCatalog(c *harness.Cluster, pageSize int) []string {
 }
 
 func TestCatalogLeavesOutRepositoriesWithoutImages(t *testing.T) {
-	for _, level := range []int{fsm.UntaggedLevel - 1, fsm.UntaggedLevel} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { testEmptyRepositories(startAtLevel(t, level)) })
-		})
-	}
+	bubble.Test(t, func(t *testing.T) { testEmptyRepositories(harness.Start(t, 1)) })
 }
 
 func testEmptyRepositories(c *harness.Cluster) {

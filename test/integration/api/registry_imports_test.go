@@ -6,7 +6,6 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
 	"pier/internal/model"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -40,8 +39,6 @@ func TestImportHeadersDependOnPermissions(t *testing.T) {
 		wantEcho("ci", "")
 		wantEcho("owner", "true")
 		f.Want(put("owner", keep, "?tag=1", present), 400, "INVALID")
-
-		f.Propose(fsm.Finalize{To: fsm.Level})
 
 		// An index that counts as deleted would take its platforms with it.
 		const deleted = "Pier-Cause: tag-deleted"

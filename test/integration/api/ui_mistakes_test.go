@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
@@ -116,7 +115,6 @@ var mistakesInForms = []formMistakes{
 func TestErrorsStandAtTheirFields(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, n, root, olga := startWithOwner(t)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		sessions := map[string]string{"root": root, "olga": olga}
 
 		f.Want(submit(f, n, "/-/limits", root, "allow=ci.test"), 303, "")

@@ -4,14 +4,12 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/test/kit/bubble"
 )
 
 func TestNamespacePagesManageOwnersAndLimits(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, n, root, olga := startWithOwner(t)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 
 		fields := []string{"name=factory", "owner=group:crew", "quota=1GiB", "to=/-/namespaces"}
 		f.Seen(submit(f, n, "/-/namespace/add", olga, fields...), 403)

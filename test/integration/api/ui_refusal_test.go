@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -111,7 +110,6 @@ func TestCreatingFormsWorkOrNameTheMissingStep(t *testing.T) {
 func TestPolicyFormFoldsSectionsWithoutValues(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, n, root, _ := startWithOwner(t)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.Want(submit(f, n, "/-/policy", root, "pattern=pay/**", "scanned-tags=v*", "fail-on=high"), 303, "")
 
 		f.See(n, "/-/policy?pattern=pay/**", 200, root,

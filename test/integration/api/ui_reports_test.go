@@ -31,8 +31,8 @@ func readReportFile(f *apitest.Fixture, name string) []byte {
 
 func TestPagesShowScanReportsAndSBOMs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		f := apitest.WithPages(t, 1, nil)
-		n := f.Nodes[0]
+		f := apitest.WithPages(t, 2, nil)
+		n := f.Nodes[1] // The other node has already read each report when it accepts it.
 		image := f.PushConfigured("team/app", "1.0", imageConfig, `{"os":"linux","architecture":"amd64"}`, "layer")
 		f.User("root", "admin:**")
 		session := logIn(f, n, "root")

@@ -3,7 +3,6 @@ package api
 import (
 	"testing"
 
-	"pier/fsm"
 	"pier/test/kit/bubble"
 )
 
@@ -29,7 +28,6 @@ func TestSettingsAndPublicTabFollowTheGrants(t *testing.T) {
 func TestSettingsSpellOutScopedRulesAndExclusions(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, n, root, _ := startWithOwner(t)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.Want(submit(f, n, "/-/policy", root, "pattern=pay/**", "tags=pr-* !pr-main", "keep-last=5"), 303, "")
 
 		f.See(n, "/pay/app?tab=settings", 200, root,

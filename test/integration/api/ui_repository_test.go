@@ -365,7 +365,6 @@ func TestEmptyTrashFormNamesTheImagesThatStay(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		d := pushVersions(f, "team/app", "1", "2")
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.Propose(fsm.DeleteTags{Repo: "team/app", Tags: []fsm.TagAt{{Tag: "1"}}})
 		f.User("root", "admin:**")
 

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -13,7 +12,6 @@ func TestPagesShowTheLoginNameOfARobot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		f.User("root")
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.Admin(client.AddRobot.Path, client.RobotRequest{Name: "ci", Login: new("robot-old")})
 
 		node := f.Nodes[0]

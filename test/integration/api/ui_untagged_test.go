@@ -19,6 +19,7 @@ const keptByRule = "Kept by the keep-untagged rule"
 func TestUntaggedImagesCanBeOpenedAndDeleted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepUntagged: 1}})
 		n := f.Nodes[0]
 		platform := f.PushPlatform("team/app", "arm64")
 		index := f.PushIndex("team/app", "", platform).Digest.String()
@@ -70,7 +71,7 @@ func TestUntaggedTabIsPaged(t *testing.T) {
 		}
 
 		second := f.See(f.Nodes[0], "/app?tab=untagged&"+string(next[1]), 200, "", "!>Next<").Content
-		if rows := regexp.MustCompile("Will be removed").FindAll(second, -1); len(rows) != 1 {
+		if rows := regexp.MustCompile(keptByRule).FindAll(second, -1); len(rows) != 1 {
 			t.Errorf("the second page has %d rows, want 1", len(rows))
 		}
 	})
@@ -90,7 +91,6 @@ func TestPagesSayWhatKeepsAnUntaggedImage(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		d := pushBuilds(f, 3)
 
 		f.User("root", "admin:**")
@@ -118,7 +118,6 @@ func TestSelectedUntaggedImagesGoToTheTrash(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, apitest.Audits(t, false))
 		n := f.Nodes[0]
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		d := pushBuilds(f, 4)
 
 		f.User("root", "admin:**")
@@ -152,7 +151,6 @@ func TestPurgeNamesTheEarlierImagesOfATag(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.PushConfigured("team/app", "other", imageConfig, "{}", "an untagged image of another tag")
 		f.PushConfigured("team/app", "other", imageConfig, "{}", "its replacement")
 

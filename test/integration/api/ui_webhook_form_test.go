@@ -3,7 +3,6 @@ package api
 import (
 	"testing"
 
-	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -11,7 +10,6 @@ import (
 func TestWebhookFormSubscribesToNewFindings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, n, root, _ := startWithOwner(t)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 
 		const checked = `name="in_use" value="true" checked`
 		edit := func() apitest.Answer { return f.Do("GET", "/-/webhook/edit?name=chat", nil, "Cookie: "+root) }

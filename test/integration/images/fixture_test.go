@@ -42,6 +42,13 @@ func withRegistry(t *testing.T, test func(ctx context.Context, r registry)) {
 	})
 }
 
+// expireUntagged lets untagged images go after the undo period. By default they stay forever, which would hide whether
+// anything else keeps them.
+func expireUntagged(f *apitest.Fixture) {
+	f.Helper()
+	f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepUntagged: 1}})
+}
+
 // push pushes a new image to a tag of the repository "app".
 func (r registry) push(tag string) digest.Digest {
 	r.Helper()

@@ -10,6 +10,7 @@ import (
 
 func TestGarbageCollectionInStepsFreesTheForecastBytes(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
+		expireUntagged(r.Fixture)
 		r.push("latest")
 		r.push("latest")
 

@@ -47,7 +47,6 @@ func (f signing) pushWithLayer(tag string) (manifest, layer digest.Digest) {
 // withRelease runs a test against a repository whose tag v1 borrows its signature from a build with a deleted tag.
 func withRelease(t *testing.T, test func(f signing, signed build)) {
 	withSigner(t, 1, func(f signing) {
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.setPolicy(client.Policy{KeepUntagged: "1h"})
 
 		platform := f.push(apitest.Runnable(""))
@@ -170,24 +169,9 @@ func TestImmediateCollectionKeepsAnImageThatComesIntoUseBetweenTwoBatches(t *tes
 	})
 }
 
-func TestImmediateCollectionSkipsTheRepositoryOfANeededImageUntilTheFinalization(t *testing.T) {
-	withSigner(t, 1, func(f signing) {
-		f.Propose(fsm.Finalize{To: fsm.UntaggedLevel - 1})
-		running, unused := f.push(apitest.Runnable("")), f.push(apitest.Runnable(""))
-		reportInUse(f, f.Nodes[0], "prod/app@"+running.String())
-
-		if warnings, want := f.collect(false), "left all of prod/app as it is"; !strings.Contains(warnings, want) {
-			f.Errorf("the collection warns %q, want %q", warnings, want)
-		}
-		f.wantStored("the image in use", running, true)
-		f.wantStored("the other image", unused, true)
-	})
-}
-
 // A replaced release keeps the build from which it borrows its signature, for as long as the rule keeps the release.
 func TestKeptReleaseStaysSigned(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.setPolicy(client.Policy{Undo: "1h"})
 
 		release := f.push(apitest.Runnable(""))
@@ -232,7 +216,6 @@ func TestCollectionOfUntaggedImagesSparesThoseThatAreNeeded(t *testing.T) {
 
 func TestCleanupAppliesAShortenedRuleToAllButTheImagesInUse(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.setPolicy(client.Policy{Undo: "1h"})
 
 		replaced, running := f.push(apitest.Runnable("latest")), f.push(apitest.Runnable("latest"))

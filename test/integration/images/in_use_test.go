@@ -52,7 +52,7 @@ func TestRetentionKeepsImagesInUse(t *testing.T) {
 		f.Want(f.Do("PUT", "/v2/app/manifests/index", index.Body, "Content-Type: "+oci.TypeOCIIndex), 201, "")
 		push("replaced", "new")
 		push("new", "new")
-		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1, Undo: 1}})
+		f.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", KeepLast: 1, Undo: 1, KeepUntagged: 1}})
 
 		running := []string{"app:by-tag"}
 		for _, name := range []string{"by-digest", "platform", "replaced"} {
@@ -113,6 +113,7 @@ func (l laggingLog) Current(ctx context.Context) error {
 
 func TestCollectReadsTheLatestInUseLists(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
+		expireUntagged(r.Fixture)
 		node := r.Nodes[0]
 		replaced := r.push("latest")
 		r.push("latest")
@@ -120,7 +121,7 @@ func TestCollectReadsTheLatestInUseLists(t *testing.T) {
 		log := laggingLog{Log: node.Log, change: func() { reportInUse(r, node, "app@"+replaced.String()) }}
 		follower := images.New(images.Config{State: node.State.State, Log: log})
 
-		_, err := follower.Repositories.Collect(ctx, r.caller, "", images.CollectUnreferenced, images.Step{})
-		r.expectRefusal(err, images.Conflict)
+		r.Must(follower.Repositories.Collect(ctx, r.caller, "", images.CollectUnreferenced, images.Step{}))
+		r.expectEqual(r.all.Inspector.Has("app", replaced), true)
 	})
 }

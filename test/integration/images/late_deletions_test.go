@@ -199,6 +199,7 @@ func (r registry) passHours(hours int) {
 
 func TestSweepKeepsAnImageThatComesIntoUseMeanwhile(t *testing.T) {
 	withRegistry(t, func(_ context.Context, r registry) {
+		expireUntagged(r.Fixture)
 		node := r.Nodes[0]
 		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Undo: 1}})
 		running := []digest.Digest{r.push("latest"), r.push("latest"), r.push("latest")}
@@ -230,6 +231,7 @@ func TestSweepKeepsAnImageThatComesIntoUseMeanwhile(t *testing.T) {
 
 func TestReportsOfOneTeamCannotHoldUpTheSweepOfAnother(t *testing.T) {
 	withRegistry(t, func(_ context.Context, r registry) {
+		expireUntagged(r.Fixture)
 		node := r.Nodes[0]
 		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "**", Undo: 1, KeepUntagged: fsm.MinKeepUntagged}})
 
@@ -275,6 +277,7 @@ func TestCollectKeepsAnImageThatIsNeededMeanwhile(t *testing.T) {
 	for _, repo := range []oci.Repo{"app", ""} {
 		t.Run(fmt.Sprintf("a late report while collecting %q", repo), func(t *testing.T) {
 			withRegistry(t, func(ctx context.Context, r registry) {
+				expireUntagged(r.Fixture)
 				running := r.push("latest")
 				r.push("latest")
 
@@ -287,6 +290,7 @@ func TestCollectKeepsAnImageThatIsNeededMeanwhile(t *testing.T) {
 
 		t.Run(fmt.Sprintf("a report overtakes a batch while collecting %q", repo), func(t *testing.T) {
 			withRegistry(t, func(ctx context.Context, r registry) {
+				expireUntagged(r.Fixture)
 				running := r.push("latest")
 				r.push("latest")
 
@@ -299,6 +303,7 @@ func TestCollectKeepsAnImageThatIsNeededMeanwhile(t *testing.T) {
 
 	t.Run("a tag moves during the first round", func(t *testing.T) {
 		withRegistry(t, func(ctx context.Context, r registry) {
+			expireUntagged(r.Fixture)
 			r.push("latest")
 			r.push("latest")
 			running := r.push("latest")
@@ -315,18 +320,17 @@ func TestCollectKeepsAnImageThatIsNeededMeanwhile(t *testing.T) {
 	})
 }
 
-// collectThrough runs an immediate garbage collection with the given log. The collection may be refused.
+// collectThrough runs an immediate garbage collection with the given log.
 func (r registry) collectThrough(ctx context.Context, log propose.Log, repo oci.Repo) {
 	r.Helper()
 
 	all := images.New(images.Config{State: r.Nodes[0].State.State, Log: log})
-	if _, err := all.Repositories.Collect(ctx, r.caller, repo, images.CollectUnreferenced, images.Step{}); err != nil {
-		r.expectRefusal(err, images.Conflict)
-	}
+	r.Must(all.Repositories.Collect(ctx, r.caller, repo, images.CollectUnreferenced, images.Step{}))
 }
 
 func TestAttestationThatIsTaggedMeanwhileIsNoLeftover(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
+		expireUntagged(f.Fixture)
 		f.setPolicy(client.Policy{Undo: "1h"})
 		node := f.Nodes[0]
 
@@ -353,6 +357,7 @@ func TestAttestationThatIsTaggedMeanwhileIsNoLeftover(t *testing.T) {
 
 func TestLeftoversOfOneTeamGetOnlyItsShareOfTime(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
+		expireUntagged(f.Fixture)
 		f.setPolicy(client.Policy{Undo: "1h"})
 		node := f.Nodes[0]
 

@@ -13,7 +13,6 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
 	"pier/images/report"
@@ -142,7 +141,6 @@ func TestReleaseKeepsItsVerdictAmongOtherBuilds(t *testing.T) {
 			f.Error("the platform counts as untagged, want it to be reachable from the tag v1")
 		}
 
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.setPolicy(client.Policy{ScannedTags: []string{"v*"}, FailOn: "critical"})
 		f.rebuild("v2", platform)
 
@@ -177,6 +175,7 @@ func TestReproducibleImageCanBeSignedAndDescribedByEachBuild(t *testing.T) {
 
 func TestAttestationLeavesWithItsBuild(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
+		expireUntagged(f.Fixture)
 		f.setPolicy(client.Policy{Undo: "1h"})
 		node := f.Nodes[0]
 

@@ -90,6 +90,7 @@ func (f signing) wantStored(name string, d digest.Digest, want bool) {
 
 func TestCleanupKeepsOnlyTheBuildsFromWhichAReleaseBorrows(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
+		expireUntagged(f.Fixture)
 		f.setPolicy(client.Policy{Signers: []string{"release"}, Undo: "1h"})
 
 		platform := f.push(apitest.Runnable(""))
@@ -123,6 +124,7 @@ func TestCleanupKeepsOnlyTheBuildsFromWhichAReleaseBorrows(t *testing.T) {
 
 func TestCleanupKeepsTheBuildOfAPlatformThatIsPulledByDigest(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
+		expireUntagged(f.Fixture)
 		f.setPolicy(client.Policy{Signers: []string{"release"}, Undo: "1h"})
 
 		platform := f.push(apitest.Runnable(""))
@@ -145,6 +147,7 @@ func TestReleaseStaysSignedWhileItsLossCanBeUndone(t *testing.T) {
 	} {
 		t.Run(how, func(t *testing.T) {
 			withSigner(t, 1, func(f signing) {
+				expireUntagged(f.Fixture)
 				f.setPolicy(client.Policy{Signers: []string{"release"}, Undo: "30h"})
 
 				platform := f.push(apitest.Runnable(""))
@@ -168,8 +171,6 @@ func TestReleaseStaysSignedWhileItsLossCanBeUndone(t *testing.T) {
 
 func TestImmediateCollectionSparesTheBuildOfARelease(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
-		f.Propose(fsm.Finalize{To: fsm.Level})
-
 		platform := f.push(apitest.Runnable(""))
 		signed := f.signedRebuild("build-1", platform)
 		f.tag("v1", platform)
@@ -241,6 +242,7 @@ func TestEmptyingTheTrashRemovesTheProvenanceOfItsBuilds(t *testing.T) {
 
 func TestCleanupKeepsTheSBOMOfAReleaseWhoseBuildIsGone(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
+		expireUntagged(f.Fixture)
 		f.setPolicy(client.Policy{Undo: "1h"})
 
 		platform := f.push(apitest.Runnable(""))

@@ -11,7 +11,6 @@ import (
 
 	"pier/api"
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images/report"
 	"pier/internal/limits"
 	"pier/test/kit/apitest"
@@ -85,7 +84,6 @@ func TestSmallNodeReadsAReportAtTheLimit(t *testing.T) {
 func TestReadsOfLargeReportsWaitWhileOthersPass(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, withMemory(256))
-		f.Propose(fsm.Finalize{To: fsm.Level}) // Pushed reports are compared only after the upgrade.
 		image, scan := pushScanned(f, "app", scanWithFindings(0, largeFindings))
 		pushScanned(f, "small", scanWithFindings(0, 3))
 		wantText(f, "/-/security", "")

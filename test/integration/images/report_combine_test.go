@@ -10,7 +10,6 @@ import (
 	"github.com/opencontainers/go-digest"
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
 	"pier/images/report"
 	"pier/internal/model"
 	"pier/test/kit/apitest"
@@ -192,7 +191,6 @@ func TestSummaryCombinesTheLatestDocumentOfEachSource(t *testing.T) {
 
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		f.User("root", "admin:**")
 		f.User("alice", "push:**")
 

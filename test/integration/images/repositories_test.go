@@ -111,6 +111,7 @@ func TestTrashIsListedInPages(t *testing.T) {
 
 func TestCollectSparesImagesInUse(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
+		expireUntagged(r.Fixture)
 		replaced := r.push("latest")
 		current := r.push("latest")
 
@@ -120,8 +121,8 @@ func TestCollectSparesImagesInUse(t *testing.T) {
 
 		skipped := reportInUse(r, r.Nodes[0], "app@"+replaced.String(), "secret:1", "?")
 		r.expectEqual(skipped, "[secret:1 ?]")
-		_, err = r.repos.Collect(ctx, r.caller, "", images.CollectUnreferenced, images.Step{})
-		r.expectRefusal(err, images.Conflict)
+		r.Must(r.repos.Collect(ctx, r.caller, "", images.CollectUnreferenced, images.Step{}))
+		r.expectEqual(r.all.Inspector.Has("app", replaced), true)
 
 		reportInUse(r, r.Nodes[0], "app:latest")
 		r.Must(r.repos.Collect(ctx, r.caller, "", images.CollectUnreferenced, images.Step{}))

@@ -12,7 +12,6 @@ import (
 
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
 	"pier/test/kit/image"
@@ -56,7 +55,6 @@ func (r registry) reportPush(subject v1.Descriptor) func(context.Context, propos
 // Each comparison inspects all attachments of an image, so one client's flood of reports could keep a node busy.
 func TestOneClientComparesOnlyFourReportsAtATime(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
-		r.Propose(fsm.Finalize{To: fsm.Level})
 		subject := r.Describe("app", r.push("1"))
 
 		pausing := &pausingContext{Context: ctx, resume: make(chan struct{})}
@@ -84,7 +82,6 @@ func TestComparisonsOfAllClientsFollowTheMemory(t *testing.T) {
 		r.Nodes[0].Renew()
 		r.all = r.Nodes[0].Images
 
-		r.Propose(fsm.Finalize{To: fsm.Level})
 		subject := r.Describe("app", r.push("1"))
 		pausing := &pausingContext{Context: ctx, resume: make(chan struct{})}
 

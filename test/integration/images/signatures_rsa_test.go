@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"pier/api/client"
-	"pier/fsm"
 	"pier/test/kit/apitest"
 	"pier/test/kit/cosign"
 	"pier/test/kit/tier"
@@ -17,20 +16,9 @@ import (
 
 var rsaKey = sync.OnceValue(cosign.NewRSAKey)
 
-func TestRSAKeysSignOnceTheUpgradeIsFinalized(t *testing.T) {
+func TestRSAKeysSign(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
-		f.Propose(fsm.Finalize{To: 4})
 		keys := []string{f.release.Public(), rsaKey().Public()}
-
-		for _, refusal := range []apitest.Answer{
-			f.Admin(client.AddSigner.Path, client.Signer{Name: "other", Keys: keys}),
-			f.Admin(client.AddSigner.Path, client.Signer{Name: "other", Namespace: "prod", Keys: keys}),
-			f.Admin(client.SetSigner.Path, client.Signer{Name: "release", Keys: keys}),
-		} {
-			f.wantBodyContains(refusal, "once the upgrade is finalized")
-		}
-
-		f.Propose(fsm.Finalize{To: 5})
 		f.Want(f.Admin(client.SetSigner.Path, client.Signer{Name: "release", Keys: keys}), 200, "")
 
 		for _, sign := range signatureFormats {
@@ -50,7 +38,6 @@ func TestInvalidRSASignaturesUseUpTheBudget(t *testing.T) {
 	tier.Full(t)
 
 	withSigner(t, 1, func(f signing) {
-		f.Propose(fsm.Finalize{To: fsm.Level})
 		tenKeys := slices.Repeat([]string{cosign.NewRSAKey().Public()}, 10)
 		tenKeys[0] = rsaKey().Public()
 

@@ -55,6 +55,11 @@ func withAuditedStandalone(t *testing.T, audit func(string, []string), test func
 
 		node := &onlyNode{machine: machine}
 		s.node = node
+		for _, migration := range []fsm.Command{fsm.Finalize{To: fsm.Level}, fsm.SeparateMirrorQuotas{}} {
+			_, err := node.Propose(t.Context(), migration)
+			s.must(err)
+		}
+
 		blobs, err := blobsync.New(blobsync.Config{}, files, images.BlobIndex{State: machine.State, Log: node}, node)
 		s.must(err)
 		s.sync = blobs

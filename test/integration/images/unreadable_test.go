@@ -86,6 +86,7 @@ func TestCleanupKeepsOnlyTheBuildThatItCannotRuleOut(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withSigner(t, 1, func(f signing) {
+				expireUntagged(f.Fixture)
 				f.setPolicy(client.Policy{Undo: "1h"})
 
 				platform := f.push(apitest.Runnable(""))
@@ -111,6 +112,7 @@ func TestCleanupKeepsOnlyTheBuildThatItCannotRuleOut(t *testing.T) {
 
 func TestCleanupKeepsAnUnreadableAttestationOfARelease(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
+		expireUntagged(f.Fixture)
 		f.setPolicy(client.Policy{Undo: "1h"})
 
 		platform := f.push(apitest.Runnable("v1"))
@@ -165,6 +167,7 @@ func TestExportAndPreviewNameThePlatformThatCannotBeExamined(t *testing.T) {
 
 func TestLargeBuildCacheTakesNoPlaceFromAnImage(t *testing.T) {
 	withSigner(t, 1, func(f signing) {
+		expireUntagged(f.Fixture)
 		f.setPolicy(client.Policy{KeepLast: 1})
 		f.push(apitest.Runnable("v1"))
 

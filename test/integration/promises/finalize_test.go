@@ -1,7 +1,6 @@
 package promises
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -129,24 +128,26 @@ func TestUpgradeFinalizesItselfAfterSevenDays(t *testing.T) {
 
 func TestLateFinalizationNoticesARollback(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
+		const nextLevel = fsm.Level + 1 // The fixture has already reached fsm.Level.
+
 		f := apitest.New(t, 1, nil)
 		node := f.Nodes[0]
 		boot := func(epoch uint64, level int) { f.Propose(fsm.BootNode{ID: node.ID, Epoch: epoch, Level: level}) }
 
-		boot(2, fsm.Level)
+		boot(2, nextLevel)
 		f.Propose(fsm.SetSetting{Key: fsm.SettingFinalizeHour, Value: "0"})
 
 		hasRolledBack := false
 		log := apitest.HoldUp[fsm.Finalize](node.Log, func() {
-			boot(3, previousLevel)
+			boot(3, fsm.Level)
 			hasRolledBack = true
 		})
 
-		nodes := records.Records{State: node.State.State, Log: log, Level: fsm.Level}
+		nodes := records.Records{State: node.State.State, Log: log, Level: nextLevel}
 		nodes.Booted = func(context.Context) error { return nil }
 		f.Must(nil, nodes.Boot(t.Context(), model.Node{ID: "this", Epoch: 1}))
 
-		if level := node.State.Level(); !hasRolledBack || level == fsm.Level {
+		if level := node.State.Level(); !hasRolledBack || level != fsm.Level {
 			t.Errorf("a rollback overtook the finalization = %t, and the level = %d; want true and an older level",
 				hasRolledBack, level)
 		}
@@ -167,53 +168,5 @@ func TestRecoveryAfterARollbackDoesNotFinalizeTheUpgradeEarly(t *testing.T) {
 
 		restartWithLevel(c, fsm.Level, x)
 		wantLevel(c, "after the recovery", previousLevel)
-	})
-}
-
-func TestFindingsAreAnnouncedOnlyOnceTheUpgradeIsFinalized(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		const levelWithoutFindings = 4
-		c := harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) {
-			x.Level = cmp.Or(x.Level, levelWithoutFindings)
-		})
-		x := c.Nodes[0]
-		restartWithLevel(c, fsm.Level, x)
-
-		img := harness.NewImage("app", "1", 10)
-		c.Must(x.Push(img))
-		report := func(id string) int {
-			document := `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":"` + id + `"}}]}`
-			c.Must(x.Push(harness.NewAttachment(img, "application/vnd.grype.report+json", []byte(document))))
-
-			page, err := client.ListEvents.Do(t.Context(), x.Control(), client.EventsRequest{Types: client.EventVulnerable})
-			c.Must(err)
-			return len(page.Events)
-		}
-		add := func(name, eventType string) error {
-			hook := client.WebhookRequest{Name: name, URL: new("http://hooks.lan"), Registry: new("r.lan")}
-			hook.Types = &[]string{eventType}
-			return client.AddWebhook.Run(t.Context(), x.Control(), hook)
-		}
-
-		if err := add("early", client.EventVulnerable); !strings.Contains(fmt.Sprint(err), "finalize") {
-			t.Errorf("subscribing to findings before the finalization = %v, want a refusal that says so", err)
-		}
-		c.Must(add("old", "all"))
-		if events := report("CVE-1"); events != 0 {
-			t.Errorf("a report caused %d events before the finalization, want none that older nodes can't read", events)
-		}
-
-		c.Must(client.FinalizeUpgrade.Run(t.Context(), x.Control(), client.None{}))
-		c.Must(add("recent", "all"))
-		if events := report("CVE-2"); events != 1 {
-			t.Errorf("a report caused %d events after the finalization, want 1", events)
-		}
-
-		hooks, err := client.ListWebhooks.Do(t.Context(), x.Control(), client.None{})
-		c.Must(err)
-		wantsFindings := func(hook client.Webhook) bool { return slices.Contains(hook.Types, client.EventVulnerable) }
-		if wantsFindings(hooks[0]) || !wantsFindings(hooks[1]) {
-			t.Errorf("the webhooks for all types = %+v, want findings only for the one added after the finalization", hooks)
-		}
 	})
 }

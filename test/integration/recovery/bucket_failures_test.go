@@ -12,9 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/client"
-	"pier/cmd/pier/config"
 	"pier/internal/model"
-	"pier/test/kit/bubble"
 	"pier/test/kit/fakes3"
 	"pier/test/kit/harness"
 	"pier/test/kit/tier"
@@ -255,16 +253,5 @@ func TestDailyListingFindsLossesAndOnlyPiersOrphans(t *testing.T) {
 		if left := append(s.s3.Keys(blobKeys), s.s3.Keys("pier2/")...); !slices.Equal(left, foreign) {
 			t.Errorf("keys after the cleanup = %q, want only those that aren't Pier's: %q", left, foreign)
 		}
-	})
-}
-
-func TestBucketIsRefusedDuringAnUpgrade(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c := harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) { x.Level = 2 })
-		s := &site{Cluster: c, s3: fakes3.New(t).Serve(c.Net, fakes3.Address)}
-
-		_, err := tryAdminCall(s, client.SetBucket, settings)
-		s.wantText(err, "upgrade")
-		s.wantAtMostRequests("^PUT", 0)
 	})
 }

@@ -8,14 +8,15 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/config"
 	"pier/fsm"
 	"pier/internal/boltfile"
 	"pier/test/kit/bubble"
@@ -499,17 +500,13 @@ func TestManifestInTheTrashIsRepaired(t *testing.T) {
 	})
 }
 
-// Verify must find a damaged tag in a backup whose state has no checksum, as is the case until an upgrade is finalized.
-// It does so by checking the state's records against each other.
+// A state of level 2 has no checksum, so Verify must check its records against each other. The recorded backup was
+// made after a bit of the tag "release" had flipped in the node's state file.
 func TestVerifyChecksABackupWithoutAChecksum(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) { x.Level = fsm.ChecksumLevel - 1 })
-		x := c.Nodes[0]
-		c.Must(x.Push(harness.NewImage("app", "release", 100)))
-
-		c.Quiesce()
-		statefile.Flip(t, x.StatePath(), "tags", "release", 1)
-		saved, _ := backUpToDir(c, t.TempDir())
+		c := harness.Start(t, 1)
+		dir := unzip(t, "testdata/level-2-damaged-tag.zip")
+		saved := openBackupTarget(c, filepath.Join(dir, "backup"), backup.Options{})
 
 		result, err := saved.Verify(t.Context())
 		c.Must(err)

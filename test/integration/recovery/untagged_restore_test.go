@@ -1,8 +1,13 @@
 package recovery
 
 import (
+	"archive/zip"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -10,7 +15,6 @@ import (
 
 	"pier/api/backup"
 	"pier/api/client"
-	"pier/cmd/pier/config"
 	"pier/cmd/pier/repair"
 	"pier/fsm"
 	"pier/images/transfer"
@@ -22,16 +26,12 @@ import (
 
 // untaggedContent is what the repository app holds after pushUntagged.
 type untaggedContent struct {
-	// kept holds the images that the keep-untagged rule keeps, and their attachments.
-	kept []harness.Image
-	// expiring names the manifests that only await the end of their undo period.
-	expiring map[string]digest.Digest
-	// formerTags holds the last tags of the replaced images.
-	formerTags map[digest.Digest]oci.Tag
-}
-
-func startAtLevel(t *testing.T, level int) *harness.Cluster {
-	return harness.StartConfigured(t, 1, func(x *harness.Node, _ *config.Config) { x.Level = level })
+	// Kept holds the images that the keep-untagged rule keeps, and their attachments.
+	Kept []harness.Image
+	// Expiring names the manifests that only await the end of their undo period.
+	Expiring map[string]digest.Digest
+	// FormerTags holds the last tags of the replaced images.
+	FormerTags map[digest.Digest]oci.Tag
 }
 
 // pushUntagged fills the repository app with untagged manifests of every kind.
@@ -63,21 +63,21 @@ func pushUntagged(c *harness.Cluster) untaggedContent {
 	push(harness.NewImage("app", "amd64", 100))
 
 	content := untaggedContent{
-		kept:       []harness.Image{replaced, report, signature, byDigest, listed},
-		expiring:   map[string]digest.Digest{"the replaced signature": oldSignature.Digest},
-		formerTags: map[digest.Digest]oci.Tag{replaced.Digest: "latest", listed.Digest: "amd64"},
+		Kept:       []harness.Image{replaced, report, signature, byDigest, listed},
+		Expiring:   map[string]digest.Digest{"the replaced signature": oldSignature.Digest},
+		FormerTags: map[digest.Digest]oci.Tag{replaced.Digest: "latest", listed.Digest: "amd64"},
 	}
 
 	deletedByTag := push(harness.NewMultiPlatformImage("app", "by-tag", 100))
 	remove("by-tag")
-	content.expiring["the image of the deleted tag"] = deletedByTag.Digest
+	content.Expiring["the image of the deleted tag"] = deletedByTag.Digest
 
 	deletedByDigest := push(harness.NewMultiPlatformImage("app", "by-digest", 100))
 	remove(deletedByDigest.Digest.String())
 
 	for _, img := range []harness.Image{deletedByTag, deletedByDigest} {
 		for d := range img.Platforms {
-			content.expiring["the platform of "+img.Tag] = d
+			content.Expiring["the platform of "+img.Tag] = d
 		}
 	}
 	return content
@@ -94,18 +94,18 @@ func (content untaggedContent) check(c *harness.Cluster, repo string) {
 	x := c.Nodes[0]
 
 	collectNow(c)
-	for _, img := range content.kept {
+	for _, img := range content.Kept {
 		img.Repo = repo
 		c.Must(x.PullDigests(img))
 	}
 
-	for name, d := range content.expiring {
+	for name, d := range content.Expiring {
 		if _, err := x.State().StatManifest(oci.Repo(repo), d); err == nil {
 			c.T.Errorf("%s has survived a garbage collection, want it removed", name)
 		}
 	}
 
-	for d, want := range content.formerTags {
+	for d, want := range content.FormerTags {
 		if got, err := x.State().StatUntagged(oci.Repo(repo), d); got.FormerTag != want || !got.IsCovered {
 			c.T.Errorf("the replaced image = %+v, %v, want it covered by the rule with the former tag %s", got, err, want)
 		}
@@ -113,28 +113,65 @@ func (content untaggedContent) check(c *harness.Cluster, repo string) {
 
 	c.Must(client.SetPolicy.Run(c.T.Context(), x.Control(), client.Policy{Pattern: repo, KeepUntagged: "1h"}))
 	collectNow(c)
-	if _, err := x.State().StatManifest(oci.Repo(repo), content.kept[0].Digest); err == nil {
+	if _, err := x.State().StatManifest(oci.Repo(repo), content.Kept[0].Digest); err == nil {
 		c.T.Error("the replaced image has survived a rule of 1h, want it removed")
 	}
 }
 
 func TestRestoredRepositoryKeepsOnlyWhatTheRuleKept(t *testing.T) {
-	for _, level := range []int{fsm.UntaggedLevel - 1, fsm.UntaggedLevel} {
-		t.Run(fmt.Sprint("backup of level ", level), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
-				source := startAtLevel(t, level)
-				content := pushUntagged(source)
-				saved, point := backUpToDir(source, t.TempDir())
+	bubble.Test(t, func(t *testing.T) {
+		source := harness.Start(t, 1)
+		content := pushUntagged(source)
+		saved, point := backUpToDir(source, t.TempDir())
 
-				c := harness.Start(t, 1)
-				restored, err := saved.RestoreRepositories(t.Context(), point, "app", "new", c.Nodes[0].Control(), noProgress)
-				if err != nil || restored.Tags != 4 || len(restored.Notes) > 0 {
-					t.Fatalf("RestoreRepositories = %+v, %v, want 4 tags and no notes", restored, err)
-				}
-				content.check(c, "new")
-			})
-		})
+		content.checkRestoredFrom(harness.Start(t, 1), saved, point)
+	})
+}
+
+// A state of level 4 has no records of its untagged images, so the restore must infer them. The recorded backup holds
+// the images of pushUntagged, and its result as JSON.
+func TestRestoredRepositoryOfLevel4KeepsOnlyWhatTheRuleWouldKeep(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		dir := unzip(t, "testdata/level-4-untagged.zip")
+		c := harness.Start(t, 1)
+
+		var content untaggedContent
+		encoded, err := os.ReadFile(filepath.Join(dir, "content.json"))
+		c.Must(errors.Join(err, json.Unmarshal(encoded, &content)))
+
+		saved := openBackupTarget(c, filepath.Join(dir, "backup"), backup.Options{})
+		points, err := saved.Points(t.Context())
+		c.Must(err)
+
+		content.checkRestoredFrom(c, saved, points[0])
+	})
+}
+
+// unzip extracts an archive to a new temporary directory, and returns that directory.
+func unzip(t *testing.T, path string) string {
+	t.Helper()
+
+	archive, err := zip.OpenReader(path)
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer archive.Close()
+
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, archive); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// checkRestoredFrom restores the repository app under another name, and checks what it keeps.
+func (content untaggedContent) checkRestoredFrom(c *harness.Cluster, saved *backup.Target, point backup.Point) {
+	restored, err := saved.RestoreRepositories(c.T.Context(), point, "app", "new", c.Nodes[0].Control(), noProgress)
+	if err != nil || restored.Tags != 4 || len(restored.Notes) > 0 {
+		c.T.Fatalf("RestoreRepositories = %+v, %v, want 4 tags and no notes", restored, err)
+	}
+
+	content.check(c, "new")
 }
 
 // The copy of an index or of an attachment's tag must not take over an image that the source keeps for its own sake.
@@ -209,23 +246,6 @@ func TestCopiesKeepAnImageThatWasPushedByDigest(t *testing.T) {
 	})
 }
 
-func TestRestoreBeforeTheFinalizationSaysThatImagesExpire(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		c := startAtLevel(t, fsm.UntaggedLevel-1)
-		content := pushUntagged(c)
-		saved, point := backUpToDir(c, t.TempDir())
-
-		restored, err := saved.RestoreRepositories(t.Context(), point, "app", "new", c.Nodes[0].Control(), noProgress)
-		if err != nil || !strings.Contains(fmt.Sprint(restored.Notes), "finalized upgrade") {
-			t.Fatalf("RestoreRepositories = %+v, %v, want a note about the upgrade", restored, err)
-		}
-
-		replaced := content.kept[0]
-		replaced.Repo = "new"
-		c.Must(c.Nodes[0].PullDigests(replaced))
-	})
-}
-
 func TestRestoredClusterKeepsUntaggedImages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := harness.Start(t, 1)
@@ -265,7 +285,7 @@ func TestImportFromPierPinsOnlyWhatTheSourceKeepsForever(t *testing.T) {
 		c := harness.Start(t, 1)
 		x := c.Nodes[0]
 		content := pushUntagged(c)
-		replaced := content.kept[0]
+		replaced := content.Kept[0]
 
 		source, err := transfer.Open(t.Context(), x.URL(), transfer.OpenOptions{Dial: c.DialContext})
 		c.Must(err)
@@ -277,7 +297,7 @@ func TestImportFromPierPinsOnlyWhatTheSourceKeepsForever(t *testing.T) {
 				t.Fatalf("the import as %s = %+v, %v, want no failures", name, result, err)
 			}
 
-			for d, tag := range content.formerTags {
+			for d, tag := range content.FormerTags {
 				if isPinned, err := x.State().IsKept(oci.Repo(name), d); isPinned != wantPinned {
 					t.Errorf("the former %s:%s is pinned = %v, %v, want %v", name, tag, isPinned, err, wantPinned)
 				}
@@ -289,7 +309,7 @@ func TestImportFromPierPinsOnlyWhatTheSourceKeepsForever(t *testing.T) {
 		importAs("limited", false)
 
 		// An image that arrives as a platform stays only as long as its index.
-		content.formerTags = map[digest.Digest]oci.Tag{replaced.Digest: "latest"}
+		content.FormerTags = map[digest.Digest]oci.Tag{replaced.Digest: "latest"}
 		content.check(c, "limited")
 	})
 }

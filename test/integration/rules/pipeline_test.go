@@ -97,7 +97,6 @@ func newRegistry(t testing.TB, key cosign.Key) *pipeline {
 	f.AllowBackups()
 	t.Cleanup(start(p.node.Images.Reports.Run))
 
-	f.Propose(fsm.Finalize{To: fsm.Level})
 	f.User("root", "admin:**")
 	f.User("ci", "push:**")
 	f.User("cluster", "pull:**")

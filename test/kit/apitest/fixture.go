@@ -60,6 +60,8 @@ func New(t testing.TB, n int, change func(*api.Config)) *Fixture {
 	}
 	if n > 0 {
 		f.Propose(fsm.SetSetting{Key: fsm.SettingClusterID, Value: "fixture"})
+		f.Propose(fsm.Finalize{To: fsm.Level})
+		f.Propose(fsm.SeparateMirrorQuotas{})
 	}
 
 	t.Cleanup(func() {

@@ -16,8 +16,6 @@ func printUntaggedRule(w io.Writer, applied []client.Policy, rule client.Untagge
 	switch {
 	case rule.Mirrored:
 		fmt.Fprintln(w, "keep-untagged doesn't apply, because the repository is mirrored")
-	case rule.Period == "":
-		fmt.Fprintln(w, "untagged images expire after the undo period until the cluster's upgrade is finalized")
 	case source < 0:
 		fmt.Fprintf(w, "keep-untagged\t%s\tdefault\n", rule.Period)
 	case applied[source].KeepUntagged != rule.Period:
