@@ -14,6 +14,7 @@ import (
 
 	"pier/api/access/httpguard"
 	"pier/api/admin"
+	"pier/api/apierr"
 	"pier/api/certs"
 	"pier/api/client"
 	"pier/api/history"
@@ -260,10 +261,9 @@ func (a *API) router(operator bool) http.Handler {
 			r.Use(func(next http.Handler) http.Handler { return a.requireLease(refusePlainly, next) })
 		}
 		a.admin.Route(r)
+		r.NotFound(func(w http.ResponseWriter, r *http.Request) { request.Of(w).Fail(r, errNoCall) })
 	})
 
-	// chi copies the first NotFound handler to the admin API's subrouter, so the web UI gets only the unknown paths
-	// outside that API.
 	r.NotFound(noEndpoint)
 	if a.ui != nil && !operator {
 		r.NotFound(a.limitConcurrency(a.pages()).ServeHTTP)
@@ -272,6 +272,10 @@ func (a *API) router(operator bool) http.Handler {
 
 	return r
 }
+
+var errNoCall error = apierr.New(http.StatusNotFound, apierr.Unsupported,
+	"no such endpoint; /api/v1/openapi.json describes the admin API, and a pier command that is older than the "+
+		"previous release needs an upgrade")
 
 func noEndpoint(w http.ResponseWriter, r *http.Request) {
 	request.Of(w).Fail(r, registry.ErrNoEndpoint)

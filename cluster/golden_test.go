@@ -25,8 +25,6 @@ func TestReleasedFormats(t *testing.T) {
 	golden.JSON[bootReply](t, "message-boot-reply")
 	golden.JSON[report](t, "message-status")
 	golden.JSON[trial](t, "message-trial")
-	golden.JSON[oldRequest](t, "message-old-status-request")
-	golden.JSON[oldResponse](t, "message-old-status-reply")
 	golden.JSON[remoteError](t, "message-error")
 	golden.JSON[model.StateChecksum](t, "message-checksum")
 }

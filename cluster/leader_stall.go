@@ -80,10 +80,6 @@ func (h *handover) passes(ctx context.Context, id model.NodeID, t trial) bool {
 
 	var passed bool
 	err := h.node.peers.callDedicated(ctx, id, "trial", t, &passed)
-	if isUnknownCall(err) {
-		return h.node.peers.oldNodePasses(ctx, id, t)
-	}
-
 	return err == nil && passed
 }
 
@@ -113,14 +109,7 @@ func (n *node) runTrial(ctx context.Context, t trial) bool {
 
 // sendPadding sends meaningless bytes to a member, over a dedicated connection.
 func (p *peers) sendPadding(ctx context.Context, id model.NodeID, padding []byte) error {
-	client := rpcClient(p.dedicated)
-
-	// An empty request comes first, so that an old node's refusal doesn't use up the time of the trial.
-	if err := client.Call(ctx, id, "padding", nil, nil); isUnknownCall(err) {
-		return p.sendPaddingToOldNode(ctx, id, len(padding))
-	}
-
-	return client.Call(ctx, id, "padding", padding, nil)
+	return rpcClient(p.dedicated).Call(ctx, id, "padding", padding, nil)
 }
 
 // servePadding responds once it has received the whole body.

@@ -95,10 +95,6 @@ func (n *node) collectDialBacks(ctx context.Context) (connected, failed []model.
 func (n *node) askToDialBack(ctx context.Context, id model.NodeID) (bool, error) {
 	var connects bool
 	err := n.peers.call(ctx, id, "dial-back", n.advertise, &connects)
-	if isUnknownCall(err) {
-		return n.peers.askOldNodeToDialBack(ctx, id, n.advertise)
-	}
-
 	return connects, err
 }
 

@@ -182,6 +182,10 @@ func (f *forwarder) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, 
 	return result, future.Index(), nil
 }
 
+// errUnsupportedVersion refuses a command without the parameter "seen", which every supported version sends.
+var errUnsupportedVersion = errors.New("this node's version of pier is too old for the cluster's leader; " +
+	"upgrade this node, as the manual's page \"Upgrade Pier\" describes")
+
 // servePropose commits a command that a follower has forwarded. The parameter "seen" is the follower's commit index
 // from just before it confirmed the command. The response is the command's log index as 8 big-endian bytes, followed by
 // the state machine's result.
@@ -197,12 +201,14 @@ func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	// A node of version 0.6.0 sends neither the parameter nor a ticket, so its commands can't be confirmed.
-	if seen, err := strconv.ParseUint(r.URL.Query().Get("seen"), 10, 64); err == nil {
-		if err := f.node.confirmIfLate(r.Context(), seen); err != nil {
-			writeError(w, http.StatusConflict, err)
-			return
-		}
+	seen, err := strconv.ParseUint(r.URL.Query().Get("seen"), 10, 64)
+	if err != nil {
+		writeError(w, http.StatusConflict, errUnsupportedVersion)
+		return
+	}
+	if err := f.node.confirmIfLate(r.Context(), seen); err != nil {
+		writeError(w, http.StatusConflict, err)
+		return
 	}
 
 	result, index, err := f.applyHere(r.Context(), cmd)

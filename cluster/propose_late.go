@@ -26,7 +26,7 @@ const (
 	// longest silence that doesn't count as a gap in a node's contact, unless Config.RaftTimeout is longer.
 	LateWindow = time.Second
 
-	// headerTicket carries the ID of a ticket. Nodes of version 0.6.0 neither send nor read it.
+	// headerTicket carries the ID of a ticket.
 	headerTicket = "Pier-Ticket"
 )
 

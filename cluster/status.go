@@ -39,8 +39,6 @@ type report struct {
 
 	// Links describes the node's connections to the voters and the storage nodes.
 	Links map[model.NodeID]peerstats.Link `json:",omitempty"`
-	// Detours is always true. Nodes of version 0.6.0 take no detour through a node that doesn't say so.
-	Detours bool `json:",omitempty"`
 	// LostLeader is true if the node hasn't heard from a leader for a whole Raft timeout.
 	LostLeader bool `json:",omitempty"`
 	// HandedOver is the reason for which the node has handed leadership over within handoverPause, if it has.
@@ -95,7 +93,9 @@ func (r report) hasSlowDisk() bool {
 }
 
 func (n *node) register(mux *http.ServeMux) {
-	handle(mux, "status", n.serveStatus)
+	handle(mux, "status", func(context.Context, model.NodeID, struct{}) (report, error) {
+		return n.ownReport(), nil
+	})
 	handle(mux, "measure", func(ctx context.Context, _ model.NodeID, _ struct{}) (report, error) {
 		return n.measuredReport(ctx), nil
 	})
@@ -106,15 +106,6 @@ func (n *node) register(mux *http.ServeMux) {
 	handle(mux, "dial-back", n.serveDialBack)
 	handle(mux, "trial", n.serveTrial)
 	mux.HandleFunc("POST /cluster/padding", servePadding)
-}
-
-// serveStatus responds with this node's report. Only a node of version 0.6.0 sends a request that isn't empty.
-func (n *node) serveStatus(ctx context.Context, from model.NodeID, old oldRequest) (any, error) {
-	if old != (oldRequest{}) {
-		return n.serveOldRequest(ctx, from, old), nil
-	}
-
-	return n.ownReport(), nil
 }
 
 func (n *node) ownReport() report {
@@ -137,7 +128,6 @@ func (n *node) ownReport() report {
 		Leads:         n.raft.Leading(),
 		Traits:        n.cfg.traits(),
 		Links:         n.prober.links(),
-		Detours:       true,
 		LostLeader:    n.hasLostLeader(),
 		HandedOver:    n.recentHandover(),
 		RequestedTerm: n.requestedTerm.Load(),
@@ -171,10 +161,6 @@ func (n *node) measuredReport(ctx context.Context) report {
 func askToMeasure(ctx context.Context, call callFunc) (report, error) {
 	var r report
 	err := call(ctx, "measure", struct{}{}, &r)
-	if isUnknownCall(err) {
-		return askOldNodeToMeasure(ctx, call)
-	}
-
 	return r, err
 }
 
@@ -357,7 +343,7 @@ func (n *node) statusOf(ctx context.Context, member health.Member) health.NodeSt
 
 	status.State = gossip.Alive
 	status.Answers = true
-	status.Fit = r.Member || r.Stopping // A node of version 0.6.0 denies being a member while it is stopping.
+	status.Fit = r.Member
 	status.Stopping = r.Stopping
 	status.ServesStale = r.ServesStale
 	status.Leaderless = r.Leaderless

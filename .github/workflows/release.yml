@@ -1,4 +1,4 @@
-# Publishes a release from a tag such as v0.1.0, once every suite has passed. All addresses come from the repository
+# Publishes a release from a tag such as v1.2.3, once every suite has passed. All addresses come from the repository
 # that runs the workflow.
 name: release
 on:

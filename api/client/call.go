@@ -78,7 +78,7 @@ const (
 type Stability string
 
 const (
-	// Stable calls are public, and can be removed only in a major release. This is the default.
+	// Stable calls are public, and keep their names. This is the default.
 	Stable Stability = ""
 	// Provisional calls are public, but may change in a minor release.
 	Provisional Stability = "provisional"

@@ -337,7 +337,7 @@ func ReadError(resp *http.Response) *Error {
 		apiErr.Setting, _ = detail["setting"].(string)
 		apiErr.AwaitsScan = detail["awaits_scan"] == true
 		apiErr.Rule, _ = detail["rule"].(string)
-		apiErr.NoQuorum = detail["no_quorum"] == true || (first.Code == "UNAVAILABLE" && namesQuorum(first.Message))
+		apiErr.NoQuorum = detail["no_quorum"] == true
 	}
 
 	requestID := resp.Header.Get("X-Request-Id")

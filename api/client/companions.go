@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -104,13 +102,9 @@ var ListLeadingTags = Call[LeadingTagsRequest, LeadingTags]{
 	Path: "/images/leading-tags", Stability: Internal, Right: MayPull, Repo: LeadingTagsRequest.repo, Read: true,
 }
 
-// LeadingTags calls ListLeadingTags. It returns errors.ErrUnsupported if the node runs version 0.6.0.
+// LeadingTags calls ListLeadingTags.
 func (c *Client) LeadingTags(ctx context.Context, repo string, d digest.Digest) (model.LeadingTags, error) {
 	tags, err := ListLeadingTags.Do(ctx, c, LeadingTagsRequest{Repository: repo, Digest: d.String()})
-	if statusOf(err) == http.StatusNotFound {
-		return model.LeadingTags{}, errors.ErrUnsupported
-	}
-
 	return model.LeadingTags{
 		Image:     digest.Digest(tags.Image),
 		Own:       tags.Own,

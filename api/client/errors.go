@@ -63,8 +63,7 @@ func codeOfStatus(status int) string {
 	}
 }
 
-// quorumMessages begin the messages with which a node reports the lack of a quorum. Only they tell in warnings, and in
-// the errors of version 0.6.0, which don't have the detail no_quorum.
+// quorumMessages begin the messages with which a node reports the lack of a quorum. A warning has no other sign of it.
 var quorumMessages = []string{
 	"this node reaches no majority of the cluster",
 	"no quorum answered in time",
@@ -75,12 +74,9 @@ var quorumMessages = []string{
 	"the first login of this user must be recorded",
 }
 
-func namesQuorum(message string) bool {
-	return slices.ContainsFunc(quorumMessages, func(start string) bool { return strings.HasPrefix(message, start) })
-}
-
 // IsQuorumWarning reports whether the text of a Warning header says that the node has responded without a quorum.
 func IsQuorumWarning(text string) bool {
 	reason, isStale := strings.CutPrefix(text, model.StaleWarning)
-	return isStale && namesQuorum(reason)
+	begins := func(start string) bool { return strings.HasPrefix(reason, start) }
+	return isStale && slices.ContainsFunc(quorumMessages, begins)
 }

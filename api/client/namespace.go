@@ -27,8 +27,7 @@ type Namespace struct {
 
 // DependsOn reports whether the namespace would have no owner without an account.
 func (n Namespace) DependsOn(account string) bool {
-	only := []string{account}
-	return slices.Equal(n.ActiveOwners, only) || slices.Equal(n.Owners, only) // Version 0.6.0 sends only Owners.
+	return slices.Equal(n.ActiveOwners, []string{account})
 }
 
 const lostOwnerFormat = "the namespace %s has lost its last owner; name another with " +

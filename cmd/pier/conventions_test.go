@@ -67,8 +67,7 @@ func TestCommandsFollowTheConventions(t *testing.T) {
 			path := strings.TrimPrefix(cmd.CommandPath(), "pier ")
 			code, _, stderr := runCommandLine(t, path+" nonsense --nonsense")
 			blamesVerb := strings.Contains(stderr, `unknown command "nonsense"`)
-			tookArguments := path == "backup" || path == "scan" // in version 0.3.0
-			if code != cli.ExitUsage || blamesVerb != (cli.TakesOnlyCommands(cmd) && !tookArguments) {
+			if code != cli.ExitUsage || blamesVerb != cli.TakesOnlyCommands(cmd) {
 				t.Errorf("an invalid command line exits with %d, want a usage error that names the mistake: %s", code, stderr)
 			}
 		})
@@ -91,8 +90,8 @@ func checkVerbConventions(t *testing.T, noun *cobra.Command) {
 	}
 
 	for verb, companion := range map[string]string{"add": "rm", "rm": "ls", "ls": "show"} {
-		_, isRemoved := cli.RemovedVerbs[noun.CommandPath()+" "+companion]
-		if cli.Subcommand(noun, verb) != nil && cli.Subcommand(noun, companion) == nil && !isRemoved {
+		isListOnly := companion == "show" && slices.Contains(cli.ListOnlyNouns, noun.CommandPath())
+		if cli.Subcommand(noun, verb) != nil && cli.Subcommand(noun, companion) == nil && !isListOnly {
 			t.Errorf("the command has the subcommand %s but not %s, want both", verb, companion)
 		}
 	}
@@ -131,10 +130,7 @@ func checkFlagConventions(t *testing.T, cmd *cobra.Command, flag *pflag.Flag) {
 }
 
 func TestConventionTablesNameCommands(t *testing.T) {
-	paths := slices.Concat(cli.InputCheckers, cli.OfflineCommands)
-	for _, replacement := range cli.RemovedVerbs {
-		paths = append(paths, replacement)
-	}
+	paths := slices.Concat(cli.InputCheckers, cli.OfflineCommands, cli.ListOnlyNouns)
 	for path := range cli.StandardVerbs {
 		paths = append(paths, path)
 	}

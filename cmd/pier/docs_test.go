@@ -66,6 +66,11 @@ func TestDocumentedCommandsExist(t *testing.T) {
 			t.Fatal(err)
 		}
 
+		// The changelog's entries for released versions keep the spellings of their time.
+		if released := regexp.MustCompile(`\n## \d`).FindIndex(text); released != nil && strings.HasSuffix(path, "LOG.md") {
+			text = text[:released[0]]
+		}
+
 		for _, m := range spans.FindAllStringSubmatch(strings.ReplaceAll(string(text), "\\\n", " "), -1) {
 			span := m[1] + m[2]
 			found++
@@ -78,10 +83,6 @@ func TestDocumentedCommandsExist(t *testing.T) {
 			}
 
 			args := strings.Fields(span)[1:]
-			if filepath.Base(path) == "CHANGELOG.md" && cli.CheckSpelling(root, args) != nil {
-				continue // The entries of earlier releases keep their spellings.
-			}
-
 			cmd, rest, err := root.Find(args)
 			group := err == nil && cmd.HasSubCommands()
 			unknown := group && len(rest) > 0 && rest[0] == strings.ToLower(rest[0]) &&

@@ -46,7 +46,6 @@ func TestFailuresHaveCodesInJSON(t *testing.T) {
 		{400, `{"errors":[{"code":"TAG_INVALID","message":"x"}]}`, 2, "TAG_INVALID"},
 		{503, `{"errors":[{"code":"UNAVAILABLE","message":"x"}]}`, 1, "UNAVAILABLE"},
 		{503, `{"errors":[{"code":"UNAVAILABLE","message":"x","detail":{"no_quorum":true}}]}`, 4, "NO_QUORUM"},
-		{503, `{"errors":[{"code":"UNAVAILABLE","message":"no quorum answered in time"}]}`, 4, "NO_QUORUM"}, // 0.6.0
 		{502, "a proxy's page", 1, "UNAVAILABLE"},
 		{404, "a proxy's page", 1, "UNKNOWN"},
 	} {

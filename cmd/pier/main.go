@@ -89,15 +89,15 @@ func printError(stderr io.Writer, err error) (message string) {
 	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Status == http.StatusServiceUnavailable {
 		fmt.Fprintln(stderr, "run `pier doctor` to see what is wrong")
 	}
+	if cli.IsVersionMismatch(err) {
+		fmt.Fprintln(stderr, "the node runs another version than this command; upgrade the older one of the two")
+	}
 
 	return message
 }
 
 // execute runs the command that args name.
 func execute(ctx context.Context, root *cobra.Command, args []string) error {
-	if err := cli.CheckSpelling(root, args); err != nil {
-		return err
-	}
 	if err := cli.CheckFlags(root, args); err != nil {
 		return err
 	}

@@ -34,7 +34,7 @@ func main() {
 // run parses the flags, writes all release artifacts in parallel, and finally writes their checksums.
 func run() (err error) {
 	var r release
-	version := flag.String("version", "", "version, such as v0.2.0")
+	version := flag.String("version", "", "version, such as v1.2.3")
 	seconds := flag.Int64("time", 0, "time of all files, in seconds since 1970")
 	flag.StringVar(&r.maintainer, "maintainer", "", "maintainer of the packages, as `name <address>`")
 	flag.StringVar(&r.caCerts, "ca-certs", "", "`pattern` of the PEM files that the image trusts")

@@ -3,7 +3,6 @@ package transfer
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 
@@ -25,7 +24,6 @@ type LiveCluster interface {
 	ResolveTag(ctx context.Context, repo, tag string) (digest.Digest, error)
 	// ScanManifest doesn't even renew the lease of an untagged image, or ask an upstream.
 	ScanManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
-	// LeadingTags may return errors.ErrUnsupported.
 	LeadingTags(ctx context.Context, repo string, d digest.Digest) (model.LeadingTags, error)
 }
 
@@ -145,10 +143,10 @@ func (p *Replicator) scopeOf(ctx context.Context, repo string, changed []string)
 		isVisited[d] = true
 
 		tags, err := p.from.cluster.LeadingTags(ctx, repo, d)
-		if err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		if err != nil {
 			return nil, err
 		}
-		if err != nil || (tags.IsPartial && !slices.ContainsFunc(slices.Concat(tags.Own, tags.OfIndexes), isSelected)) {
+		if tags.IsPartial && !slices.ContainsFunc(slices.Concat(tags.Own, tags.OfIndexes), isSelected) {
 			return whole, nil
 		}
 

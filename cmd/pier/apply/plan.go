@@ -141,7 +141,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 		return nil, err
 	}
 
-	signers := p.signers(ctx)
+	signers := p.signers()
 	p.forecastDroppedKeys(ctx, signers.put)
 	policies := p.policies(ctx)
 	allowlist := p.allowlist()

@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -19,7 +18,7 @@ func (p *planner) signerName(s client.Signer) string {
 }
 
 // signers plans the changes to signers. It refuses to prune a signer that a policy will still require.
-func (p *planner) signers(ctx context.Context) changes {
+func (p *planner) signers() changes {
 	policies := p.remaining(p.file.Policies, p.current.Policies, policyPattern)
 
 	return section[client.Signer]{

@@ -83,6 +83,14 @@ func IsPermanent(err error) bool {
 	return ok && refusal.Status/100 == 4 && refusal.Status != http.StatusTooManyRequests && !refusal.NoQuorum
 }
 
+// IsVersionMismatch reports whether a node has refused a request because its version lacks the call or a field.
+func IsVersionMismatch(err error) bool {
+	refusal, ok := errors.AsType[*client.Error](err)
+	isUnknownCall := ok && refusal.Status == http.StatusNotFound && strings.HasPrefix(refusal.Message, "no such endpoint")
+
+	return isUnknownCall || isUnknownField(err)
+}
+
 // isUnknownField reports whether a node refused a request because of a field that its version doesn't have.
 func isUnknownField(err error) bool {
 	refusal, ok := errors.AsType[*client.Error](err)

@@ -1,10 +1,8 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"io"
-	"net/http"
 
 	"pier/api/client"
 )
@@ -29,13 +27,9 @@ func PrintRenamed(w io.Writer, line string, change client.RuleChange) {
 	}
 }
 
-// ExplainUntagged calls client.ExplainUntagged. A node of version 0.6.0 has neither the call nor the rule.
+// ExplainUntagged calls client.ExplainUntagged, in the form that RepositoryRequest.PreviewUntaggedLimit takes.
 func (s *Session) ExplainUntagged(request client.AppliedPoliciesRequest) (client.UntaggedRule, error) {
-	rule, err := s.Call(client.ExplainUntagged, request)
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusNotFound {
-		return client.UntaggedRule{}, nil
-	}
-	return rule, err
+	return s.Call(client.ExplainUntagged, request)
 }
 
 // DescribeUntaggedLimit warns that a repository's new name has the given client.RuleChange.UntaggedLimit.

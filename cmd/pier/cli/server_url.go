@@ -48,8 +48,8 @@ func (s *Session) serverURL() string {
 		return secure
 	}
 
-	// In version 0.1.0, a bare host meant HTTP. Falling back exposes no credentials: none are saved for this URL, and
-	// both PIER_TOKEN and `pier auth login` refuse an unencrypted connection.
+	// Falling back exposes no credentials: none are saved for this URL, and both PIER_TOKEN and `pier auth login` refuse
+	// an unencrypted connection.
 	if s.Warn != nil {
 		s.Warn(s.Server + " doesn't respond to HTTPS; write " + plain + " if you expect it to have no TLS")
 	}

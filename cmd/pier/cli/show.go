@@ -32,12 +32,16 @@ var EntryKeys = map[string]entryKey{
 	},
 }
 
+// ListOnlyNouns have no show command, because their ls command shows all that there is to an entry.
+var ListOnlyNouns = []string{
+	"pier access", "pier auth token", "pier cluster invite", "pier namespace", "pier scan allowlist",
+}
+
 // addShow derives a show command from a noun's ls command, unless the noun has its own. If ls already selects entries
 // with an argument, show is only an alias.
 func addShow(noun *cobra.Command) {
 	list := Subcommand(noun, "ls")
-	_, isRemoved := RemovedVerbs[noun.CommandPath()+" show"]
-	if list == nil || isRemoved || Subcommand(noun, "show") != nil {
+	if list == nil || slices.Contains(ListOnlyNouns, noun.CommandPath()) || Subcommand(noun, "show") != nil {
 		return
 	}
 

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 
@@ -27,7 +26,7 @@ var Synonyms = map[string]string{
 	"cache": "upstream", "mirror": "upstream", "proxy": "upstream", "sync": "upstream sync",
 	"migrate": "import", "copy": "import", "load": "import", "save": "export",
 	"retention": "policy", "quota": "policy", "policies": "policy", "sign": "policy signer", "signature": "policy signer",
-	"team": "group", "show": "image show", "project": "namespace",
+	"team": "group", "tag": "image", "show": "image show", "project": "namespace",
 	"grant": "access grant", "permission": "access", "role": "access", "account": "user", "passwd": "user password",
 	"ldap": "access provider", "oidc": "access provider", "sso": "access provider",
 	"hook": "webhook", "notification": "webhook",
@@ -130,12 +129,6 @@ func suggestCommand(parent *cobra.Command, args []string) string {
 		}
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(movedCommands)) {
-		if !parent.HasParent() && len(typed) > minAbbreviation && differsByOneTypo(typed, name) {
-			return suggest(movedCommands[name].command)
-		}
-	}
-
 	var names, aliases []string
 	for _, sub := range parent.Commands() {
 		if sub.IsAvailableCommand() {
@@ -147,13 +140,35 @@ func suggestCommand(parent *cobra.Command, args []string) string {
 	// A standard verb that the noun lacks is no typing mistake, however much "set" looks like "get".
 	hint := ""
 	if StandardVerb(typed) == "" {
-		hint = suggestSimilar(typed, slices.Concat(names, aliases))
+		isTyped := func(name string) bool { return name == typed }
+		isMistyped := func(name string) bool { return len(typed) > minAbbreviation && differsByOneTypo(typed, name) }
+
+		hint = cmp.Or(
+			suggest(pathsTo(parent, isTyped)...),
+			suggestSimilar(typed, slices.Concat(names, aliases)),
+			suggest(pathsTo(parent, isMistyped)...),
+		)
 	}
 	if hint == "" && parent.HasParent() && len(names) > 0 {
 		return "; use one of " + strings.Join(names, ", ")
 	}
 
 	return hint
+}
+
+// pathsTo finds the commands with a matching name at any depth below parent, such as "auth login" for "login".
+func pathsTo(parent *cobra.Command, matches func(name string) bool) []string {
+	var paths []string
+	for _, sub := range parent.Commands() {
+		if matches(sub.Name()) && sub.IsAvailableCommand() {
+			paths = append(paths, sub.Name())
+		}
+		for _, path := range pathsTo(sub, matches) {
+			paths = append(paths, sub.Name()+" "+path)
+		}
+	}
+
+	return paths
 }
 
 // StandardVerb returns the standard verb that a word stands for, or "" if there is none.
@@ -175,10 +190,16 @@ func suggestSimilar(typed string, known []string) string {
 
 	longer := slices.DeleteFunc(slices.Clone(known), func(name string) bool { return !strings.HasPrefix(name, typed) })
 	if len(longer) > 0 {
-		return suggest(strings.Join(longer, " or "))
+		return suggest(longer...)
 	}
 
 	return config.DidYouMean(typed, known)
 }
 
-func suggest(name string) string { return "; did you mean " + name + "?" }
+// suggest returns the suffix of an error that offers the names as alternatives, or "" if there are none.
+func suggest(names ...string) string {
+	if len(names) == 0 {
+		return ""
+	}
+	return "; did you mean " + strings.Join(names, " or ") + "?"
+}

@@ -23,10 +23,10 @@ var settingRow = regexp.MustCompile("(?m)^\\| `(--.+?)` \\| `(.+?)` \\| `(.+?)` 
 
 // changedDefaults has the new values of the defaults that have changed on purpose. The changelog's upgrade notes must
 // announce each of them, as docs/upgrade.md promises.
-var changedDefaults = map[string]string{"shutdown-timeout": "5m"}
+var changedDefaults = map[string]string{}
 
-// Every setting of every release still works as a flag, as a variable and as a YAML key. It has its old default, unless
-// that is among changedDefaults.
+// Every setting of every release since 1.0.0-rc.1 still works as a flag, as a variable and as a YAML key. It has its old
+// default, unless that is among changedDefaults.
 func TestReleasedSettingsStillWork(t *testing.T) {
 	for _, r := range releases(t) {
 		page := r.readReference(t, "configuration.md")

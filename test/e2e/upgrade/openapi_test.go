@@ -15,7 +15,7 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 )
 
-// A client that was generated from the OpenAPI description of any release still fits the current description.
+// A client that was generated from the OpenAPI description of a release since 1.0.0-rc.1 still fits the current description.
 func TestReleasedAPIsStayCompatible(t *testing.T) {
 	const file = "api/admin/openapi.json"
 
@@ -23,41 +23,10 @@ func TestReleasedAPIsStayCompatible(t *testing.T) {
 	must(t, err)
 
 	for _, r := range releases(t) {
-		released := r.read(t, file)
-
-		// The error codes were first listed together with the enumerations and the required parameters.
-		isLoose := !strings.Contains(released, "x-error-codes")
-
-		if err := compareAPIs(parseAPI(t, released), parseAPI(t, string(current)), isLoose); err != nil {
+		if err := compareAPIs(parseAPI(t, r.read(t, file)), parseAPI(t, string(current))); err != nil {
 			t.Errorf("the current API is incompatible with release %s:\n%v", r, err)
 		}
 	}
-}
-
-// unusedInputs has the parameters and fields that the descriptions before version 0.6.0 offered without any effect,
-// because several calls shared one type of request. Nodes now refuse them. Don't add to this list.
-var unusedInputs = map[string]string{
-	"get /repositories: parameters.query":   "repository tag digest platforms in_use fold",
-	"get /tags: parameters.query":           "pattern digest reclaimable",
-	"get /trash: parameters.query":          "repository reclaimable platforms in_use fold",
-	"get /policy/explain: parameters.query": "pattern tag digest after reclaimable platforms in_use fold",
-	"post /repository/delete: request":      "to",
-	"post /upstream/sync: request":          "force",
-	"post /upstream/test: request":          "force",
-	"post /policy/remove: request": "undo immutable quota keep_last keep_versions keep_used keep_tags retention " +
-		"sparse_indexes signers signed_tags scanned_tags fail_on fixable allow_unknown trust max_scan_age unset used " +
-		"mirrored usage_hidden",
-}
-
-func isUnusedInput(where string) bool {
-	dot := strings.LastIndexByte(where, '.')
-	return dot >= 0 && slices.Contains(strings.Fields(unusedInputs[where[:dot]]), where[dot+1:])
-}
-
-// isRemovedField reports whether version 1.0 has removed a field of a response. It removed those that had capital
-// letters, which version 0.6.0 had deprecated.
-func isRemovedField(name string) bool {
-	return name != strings.ToLower(name)
 }
 
 const exampleAPI = `{
@@ -112,7 +81,7 @@ func TestAPIComparisonFindsBreakingChanges(t *testing.T) {
 		{`"boolean"`, `"string"`, "flags[].* has another type"},
 	} {
 		current := strings.ReplaceAll(exampleAPI, planted.from, planted.to)
-		err := compareAPIs(parseAPI(t, exampleAPI), parseAPI(t, current), false)
+		err := compareAPIs(parseAPI(t, exampleAPI), parseAPI(t, current))
 		wantProblem(t, planted.from+" becomes "+planted.to, err, planted.want)
 	}
 }
@@ -207,10 +176,6 @@ type apiComparison struct {
 	released, current apiDescription
 	visited           map[schemaPair]bool // Schemas can contain themselves.
 	problems          []error
-
-	// isLoose is set for a release before 0.6.0, whose description had no enumerations or required input, although its
-	// nodes enforced them.
-	isLoose bool
 }
 
 type schemaPair struct {
@@ -219,8 +184,8 @@ type schemaPair struct {
 }
 
 // compareAPIs returns an error that lists the incompatible changes, or nil if there are none.
-func compareAPIs(released, current apiDescription, isLoose bool) error {
-	c := &apiComparison{released: released, current: current, visited: map[schemaPair]bool{}, isLoose: isLoose}
+func compareAPIs(released, current apiDescription) error {
+	c := &apiComparison{released: released, current: current, visited: map[schemaPair]bool{}}
 
 	for route, operations := range released.Paths {
 		for method, before := range operations {
@@ -273,7 +238,7 @@ func (c *apiComparison) compareMessages(where string, sent direction, before, af
 
 func (c *apiComparison) compareSchemas(where string, sent direction, before, after *jsonschema.Schema) {
 	pair := schemaPair{before, after, sent}
-	if before == nil || c.visited[pair] || (c.isLoose && isUnusedInput(where)) {
+	if before == nil || c.visited[pair] {
 		return
 	}
 	c.visited[pair] = true
@@ -285,7 +250,7 @@ func (c *apiComparison) compareSchemas(where string, sent direction, before, aft
 	before, typesBefore := c.released.resolveSchema(before)
 	after, typesAfter := c.current.resolveSchema(after)
 	c.require(before.Format == after.Format, where, "has another format")
-	c.require(c.isLoose || allowsAll(after.Enum, before.Enum), where, "has lost enum values")
+	c.require(allowsAll(after.Enum, before.Enum), where, "has lost enum values")
 
 	switch sent {
 	case toServer:
@@ -294,20 +259,17 @@ func (c *apiComparison) compareSchemas(where string, sent direction, before, aft
 			c.require(before.Minimum != nil && *after.Minimum <= *before.Minimum, where, "has a higher minimum")
 		}
 		for _, field := range after.Required {
-			c.require(c.isLoose || slices.Contains(before.Required, field), where+"."+field, "is now required")
+			c.require(slices.Contains(before.Required, field), where+"."+field, "is now required")
 		}
 
 	case toClient:
 		c.require(allowsAll(typesBefore, typesAfter), where, "has another type")
 		for _, field := range before.Required {
-			c.require(slices.Contains(after.Required, field) || isRemovedField(field), where+"."+field, "is now optional")
+			c.require(slices.Contains(after.Required, field), where+"."+field, "is now optional")
 		}
 	}
 
 	for field, schema := range before.Properties {
-		if sent == toClient && isRemovedField(field) {
-			continue
-		}
 		c.compareSchemas(where+"."+field, sent, schema, after.Properties[field])
 	}
 	c.compareSchemas(where+"[]", sent, before.Items, after.Items)

@@ -17,7 +17,7 @@ const (
 	secondRelease release = "d0c15ec8a5dc" // version 0.2.0
 )
 
-// releases returns every release since 0.1.0. Each of them has a list of its metrics in testdata.
+// releases returns every release since 1.0.0-rc.1. Each of them has a list of its metrics in testdata.
 func releases(t *testing.T) []release {
 	t.Helper()
 
@@ -51,9 +51,6 @@ func (r release) read(t *testing.T, path string) string {
 func (r release) readReference(t *testing.T, page string) string {
 	t.Helper()
 
-	if r == firstRelease { // The manual of version 0.1.0 had no folders.
-		return r.read(t, "docs/"+page)
-	}
 	return r.read(t, "docs/reference/"+page)
 }
 

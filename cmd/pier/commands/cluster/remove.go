@@ -33,7 +33,7 @@ func newRemove(s *cli.Session) *cobra.Command {
 const forcedDeparture = ", even if pushes then fail or layers are lost"
 
 // nodeRemoval describes `pier cluster remove`. Scripts need no --yes for a dead node, because the cluster refuses a
-// removal that would lose anything. They also need none with --force, which has confirmed a removal since 0.1.0.
+// removal that would lose anything. They also need none with --force, which is a confirmation itself.
 func nodeRemoval(s *cli.Session, args []string) (cli.Effect, error) {
 	status, err := s.Call(client.GetStatus, client.None{})
 	if err != nil {

@@ -10,7 +10,6 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
-	"pier/images/report"
 )
 
 // newFind returns the `pier scan find` command.
@@ -77,11 +76,6 @@ func findImages(s *cli.Session, request client.FindRequest) error {
 	found, err := cli.Browse(request.Pattern, search, func(found client.Found) bool { return found.Searched.Images == 0 })
 	if err != nil {
 		return err
-	}
-
-	// A node of version 0.6.0 takes the version for part of the name, and finds nothing.
-	if names := report.PackageNames(request.Text); len(names) > 0 && len(found.Names)+len(found.Matches) == 0 {
-		return cli.UsageError("search for %s without a version; the result shows the versions", names[0])
 	}
 
 	// The pattern may be a version that the shell has split from its package, which must not pass for an all-clear.

@@ -59,7 +59,7 @@ func printPrincipals(w io.Writer, kind string, principals []client.Principal) {
 	}
 }
 
-// lastUse describes when a robot was last used. It avoids "never", because version 0.1.0 didn't record uses.
+// lastUse describes when a robot was last used. It avoids "never", because old data has no record of uses.
 func lastUse(robot client.Principal) string {
 	if robot.LastUsed.IsZero() {
 		return "-"
