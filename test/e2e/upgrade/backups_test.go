@@ -149,8 +149,7 @@ var level5Records = map[string]string{
 	"webhook ls -o json":                   "security image.vulnerable",
 }
 
-// createLevel5Records adds the records and the fields that are new in version 1.0.0-rc.1. The events with findings come
-// from useScanner.
+// createLevel5Records adds the records and the fields that are new in version 1.0.0-rc.1.
 func createLevel5Records(t *testing.T, n *process.Node, robot login) {
 	// The second push leaves the first image untagged.
 	for range 2 {
@@ -163,7 +162,7 @@ func createLevel5Records(t *testing.T, n *process.Node, robot login) {
 	change(t, n, "", "policy signer add hardware --key "+key)
 
 	change(t, n, "", "webhook add security http://127.0.0.1:1 --registry registry.example.org --type image.vulnerable")
-	wantRecords(t, n, level5Records, map[string]string{"audit events -o json": "image.vulnerable CVE-2099-1"})
+	wantRecords(t, n, level5Records)
 }
 
 // restore verifies the backup in a directory or a bucket, and starts a single node from it.

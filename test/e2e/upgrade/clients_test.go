@@ -70,6 +70,36 @@ func (l login) pull(ctx context.Context, n *process.Node, tag, id string) error 
 	return validate.Image(img)
 }
 
+func hostOf(n *process.Node) string { return strings.TrimPrefix(n.URL, "http://") }
+
+// pushForDigest pushes a new image, whose name has the form REPOSITORY:TAG, and returns the digest of its manifest.
+func (l login) pushForDigest(t *testing.T, n *process.Node, image string) string {
+	t.Helper()
+
+	must(t, repeat(t.Context(), func(ctx context.Context) error { return l.pushNew(ctx, n, image) }))
+	return l.wantImage(t, n, image)
+}
+
+// wantImage pulls an image by tag or by digest, verifies the digests of its layers, and returns its own digest.
+func (l login) wantImage(t *testing.T, n *process.Node, image string) string {
+	t.Helper()
+
+	ref, err := name.ParseReference(hostOf(n)+"/"+image, name.Insecure)
+	must(t, err)
+
+	var pulled v1.Hash
+	must(t, repeat(t.Context(), func(ctx context.Context) error {
+		img, err := remote.Image(ref, l.options(ctx)...)
+		if err != nil {
+			return err
+		}
+
+		pulled, err = img.Digest()
+		return errors.Join(err, tarball.Write(ref, img, io.Discard))
+	}))
+	return pulled.String()
+}
+
 // importWith returns a function that pushes with pier import.
 func importWith(t *testing.T, p program, token string) pushFunc {
 	file := filepath.Join(t.TempDir(), "image.tar")

@@ -85,7 +85,7 @@ func (r *rollout) useNamespace(p program) {
 
 	r.runAs(p, owner, "access", "grant", "group:reviewers", "pull", "team/app")
 	change(r.t, first, "", "group add reviewers alice")
-	wantAudited(r.t, last, client.AddGrant.Path, "group:reviewers", true)
+	wantAudited(r.t, last, client.AddGrant.Path, "group:reviewers")
 	owner.wantStatus(r.t, first, http.StatusForbidden,
 		`POST /api/v1/access/grant {"subject":"alice","right":"pull","pattern":"other/**"}`)
 
@@ -114,7 +114,10 @@ func (r *rollout) useScanner(p program, vendor *upstream.Registry) {
 	must(r.t, os.WriteFile(report, []byte(scanReport), 0o600))
 
 	r.runAs(p, scanner, "scan", "run", "team/app:running", "vendor.example.org/db:stable", "--exec", "cat "+report)
-	wantRecords(r.t, last, map[string]string{"scan find CVE-2099-1": "team/app vendor.example.org/db"})
+	wantRecords(r.t, last, map[string]string{
+		"scan find CVE-2099-1": "team/app vendor.example.org/db",
+		"audit events -o json": "image.vulnerable CVE-2099-1",
+	})
 
 	if scanner.pushNew(r.t.Context(), first, "team/app:running") == nil {
 		r.t.Fatal("a robot with only the scan permission overwrote a tag, want the push refused")

@@ -136,6 +136,12 @@ func (p program) start(t *testing.T, dir string, nodes int, hosts ...process.Hos
 	c, err := process.Start(ctx, process.Config{Binary: p.path, Dir: dir, Nodes: nodes, Hosts: hosts})
 	must(t, err)
 
+	stopAtCleanup(t, c)
+	return c
+}
+
+// stopAtCleanup stops a cluster when the test ends, and fails the test if a node has crashed.
+func stopAtCleanup(t *testing.T, c *process.Cluster) {
 	t.Cleanup(func() {
 		if err := c.Stop(); err != nil {
 			t.Errorf("the cluster didn't stop cleanly: %v", err)
@@ -149,8 +155,6 @@ func (p program) start(t *testing.T, dir string, nodes int, hosts ...process.Hos
 			}
 		}
 	})
-
-	return c
 }
 
 // password is the password of all users, also in the backups of testdata.

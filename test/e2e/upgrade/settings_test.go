@@ -12,12 +12,10 @@ import (
 	"pier/test/kit/wait"
 )
 
-// Nodes of version 0.1.0 run with different replication flags. After the upgrade, the status reports the disagreement
-// while one node is still down. Once all nodes are up, the cluster adopts the safest values.
+// Version 0.1.0 stored no replication settings, and its nodes could have different flags. After the upgrade, the status
+// reports the disagreement while one node is still down. Once all nodes are up, the cluster adopts the safest values.
 func TestUpgradeAdoptsSafestOfDifferingReplicationFlags(t *testing.T) {
 	t.Parallel()
-
-	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
 
 	var hosts []process.Host
 	for _, flags := range []string{"--replicas=2", "--replicas=3 --write-quorum=1", "--replicas=1"} {
@@ -25,12 +23,8 @@ func TestUpgradeAdoptsSafestOfDifferingReplicationFlags(t *testing.T) {
 			Listen: ports.Address(t), ClusterListen: ports.Address(t), Args: strings.Fields(flags),
 		})
 	}
-	nodes := previous.start(t, t.TempDir(), len(hosts), hosts...).Nodes
 
-	for _, n := range nodes {
-		must(t, n.Stop())
-		n.SetBinary(current.path)
-	}
+	_, nodes := recording{"level-1-empty", firstRelease, 3, stopAll}.open(t, buildCurrent(t), hosts...)
 
 	await := func(command, want string) {
 		wait.Until(t, waitTimeout, command, func() error {
@@ -45,7 +39,7 @@ func TestUpgradeAdoptsSafestOfDifferingReplicationFlags(t *testing.T) {
 	must(t, nodes[0].Start())
 	must(t, nodes[1].Start())
 	await("cluster status", "follows its own --replicas")
-	await("cluster set --replicas 3 --force", "needs a newer version of pier on node n3")
+	await("cluster set --replicas 3 --force", "until node n3 has started with this version")
 
 	must(t, nodes[2].Start())
 	await("cluster status", "replicas: 3, write quorum: a majority")

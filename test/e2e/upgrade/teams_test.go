@@ -31,28 +31,24 @@ var (
 )
 
 // The grants and policies of version 0.1.0 keep their meaning, except that --keep-versions no longer counts a tag with
-// an unknown version suffix as a release. A member that never starts with the new version can be removed, which makes
-// owners, scoped retention and the replicated audit log available.
+// an unknown version suffix as a release. A member that never starts with the new version can be removed, which lets
+// the migration go ahead.
 func TestUpgradeFromFirstReleaseKeepsGrantsAndPolicies(t *testing.T) {
 	t.Parallel()
 
-	previous, current := buildRelease(t, firstRelease), buildCurrent(t)
-	nodes := previous.start(t, t.TempDir(), 3).Nodes
+	write := func(t *testing.T, dir string, nodes []*process.Node) error {
+		createOldRules(t, nodes[0])
+		wantOldRules(t, nodes[0])
+		wantExpired(t, nodes[0], "1.2 1.3 build-1")
+		return stopAll(t, dir, nodes)
+	}
+	_, nodes := recording{"level-1-rules", firstRelease, 3, write}.open(t, buildCurrent(t))
 	first, last, lost := nodes[0], nodes[1], nodes[2]
 
-	createOldRules(t, first)
-	wantOldRules(t, first)
-	wantExpired(t, first, "1.2 1.3 build-1")
-
-	for _, n := range nodes {
-		must(t, n.Stop())
-		n.SetBinary(current.path)
-	}
 	must(t, first.Start())
 	must(t, last.Start())
 
-	wantNeedsUpgrade(t, first, "access limits --public")
-	change(t, first, "", "access grant alice pull during/upgrade")
+	wantWaitingFor(t, first, lost)
 	change(t, first, "", "cluster remove --force "+lost.Name)
 
 	wantOldRules(t, last)
@@ -62,8 +58,8 @@ func TestUpgradeFromFirstReleaseKeepsGrantsAndPolicies(t *testing.T) {
 	for _, command := range teamCommands(t) {
 		change(t, first, "", command)
 	}
-	wantAudited(t, last, client.AddGrant.Path, "during/upgrade", false)
-	wantAudited(t, last, client.AddRobot.Path, "team-ci", true)
+	wantAudited(t, last, client.RemoveNode.Path, lost.Name)
+	wantAudited(t, last, client.AddRobot.Path, "team-ci")
 
 	// The user chief, who has the admin permission on the namespace, must still be refused requests that only owners may
 	// make.
@@ -88,22 +84,6 @@ func teamCommands(t *testing.T) []string {
 		"policy set team/** --namespace team --immutable stable",
 		"policy set ci/reviews --tags pr-* --keep-last 1",
 	}
-}
-
-func wantNeedsUpgrade(t *testing.T, n *process.Node, command string) {
-	t.Helper()
-
-	wait.Until(t, waitTimeout, command+" is refused", func() error {
-		_, err := runConfirmed(t, n, "", command)
-		if err == nil {
-			t.Fatalf("pier %s succeeded although a node runs the previous version, want a refusal", command)
-		}
-
-		if strings.Contains(err.Error(), "needs a newer version") {
-			return nil
-		}
-		return err
-	})
 }
 
 func createOldRules(t *testing.T, n *process.Node) {
@@ -216,13 +196,13 @@ func wantExpired(t *testing.T, n *process.Node, want string) {
 	}
 }
 
-// wantAudited checks that the audit log shows a successful call, from the replicated state or from a node's file.
-func wantAudited(t *testing.T, n *process.Node, path, target string, replicated bool) {
+// wantAudited checks that the audit log shows a successful call from the replicated state.
+func wantAudited(t *testing.T, n *process.Node, path, target string) {
 	t.Helper()
 
 	matches := func(line client.AuditLine) bool {
 		isCall := strings.HasSuffix(line.Action, path) && strings.Contains(line.Target, target)
-		return isCall && line.Status == http.StatusOK && line.Replicated == replicated
+		return isCall && line.Status == http.StatusOK && line.Replicated
 	}
 
 	wait.Until(t, waitTimeout, "the audit log has "+path+" "+target, func() error {
@@ -276,20 +256,21 @@ func (l login) wantStatus(t *testing.T, n *process.Node, want int, text string) 
 }
 
 // The current version starts on a data directory of version 0.2.0 with grants and policies that it would now refuse as
-// too expensive, and still applies them. A single finalization covers all the versions in between.
+// too expensive, and still applies them.
 func TestUpgradeKeepsPatternsThatAreNowRefusedAsTooExpensive(t *testing.T) {
 	t.Parallel()
 
-	old, current := buildRelease(t, secondRelease), buildCurrent(t)
-	n := old.start(t, t.TempDir(), 1).Nodes[0]
+	write := func(t *testing.T, dir string, nodes []*process.Node) error {
+		n := nodes[0]
+		configure(t, n, "http://127.0.0.1:1/hook")
+		must(t, repeat(t.Context(), func(ctx context.Context) error { return alice.pushNew(ctx, n, "team/app:v1") }))
+		createCostlyEntries(t, n)
+		return stopAll(t, dir, nodes)
+	}
+	_, nodes := recording{"level-2-costly-patterns", secondRelease, 1, write}.open(t, buildCurrent(t))
+	n := nodes[0]
 
-	configure(t, n, "http://127.0.0.1:1/hook")
-	must(t, repeat(t.Context(), func(ctx context.Context) error { return alice.pushNew(ctx, n, "team/app:v1") }))
-	createCostlyEntries(t, n)
-
-	must(t, n.Stop())
-	n.SetBinary(current.path)
-	must(t, n.Start())
+	startAll(t, n)
 	wantPendingUpgrade(t, n)
 	wantCostlyEntries(t, n)
 
@@ -297,7 +278,7 @@ func TestUpgradeKeepsPatternsThatAreNowRefusedAsTooExpensive(t *testing.T) {
 	must(t, checkKeys(t, n, "/meta/checksum"))
 	wantCostlyEntries(t, n)
 
-	wantLockedOut(t, n, old)
+	wantLockedOut(t, n, buildPrevious(t))
 	wantRecords(t, n, configuredRecords, map[string]string{"image ls team/app": "v1"})
 	wantNoAlarm(t, n)
 }

@@ -6,12 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"strings"
 	"testing"
-
-	"github.com/google/go-containerregistry/pkg/name"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
-	"github.com/google/go-containerregistry/pkg/v1/validate"
 
 	"pier/api/client"
 	"pier/test/kit/process"
@@ -28,17 +23,7 @@ type untaggedImages struct {
 }
 
 func createUntaggedImages(t *testing.T, n *process.Node, robot login) untaggedImages {
-	push := func(tag string) string {
-		img, _, err := newImage()
-		must(t, err)
-
-		ref, refErr := name.NewTag(hostOf(n)+"/"+untaggedRepo+":"+tag, name.Insecure)
-		d, digestErr := img.Digest()
-		must(t, errors.Join(refErr, digestErr))
-
-		must(t, repeat(t.Context(), func(ctx context.Context) error { return remote.Write(ref, img, robot.options(ctx)...) }))
-		return d.String()
-	}
+	push := func(tag string) string { return robot.pushForDigest(t, n, untaggedRepo+":"+tag) }
 
 	u := untaggedImages{t: t, robot: robot, replaced: push("latest"), deleted: push("mistake")}
 	push("latest")
@@ -47,8 +32,6 @@ func createUntaggedImages(t *testing.T, n *process.Node, robot login) untaggedIm
 	u.wantScheduled(n)
 	return u
 }
-
-func hostOf(n *process.Node) string { return strings.TrimPrefix(n.URL, "http://") }
 
 // removalDates reports for each untagged image whether a node has scheduled its removal.
 func (u untaggedImages) removalDates(n *process.Node) map[string]bool {
@@ -82,16 +65,7 @@ func (u untaggedImages) wantKept(nodes []*process.Node) {
 	change(u.t, nodes[0], "", "storage gc --now "+untaggedRepo)
 
 	for _, n := range nodes {
-		ref, err := name.NewDigest(hostOf(n)+"/"+untaggedRepo+"@"+u.replaced, name.Insecure)
-		must(u.t, err)
-
-		must(u.t, repeat(u.t.Context(), func(ctx context.Context) error {
-			img, err := remote.Image(ref, u.robot.options(ctx)...)
-			if err != nil {
-				return err
-			}
-			return validate.Image(img)
-		}))
+		u.robot.wantImage(u.t, n, untaggedRepo+"@"+u.replaced)
 	}
 
 	if got := u.removalDates(nodes[0]); len(got) != 1 {

@@ -62,6 +62,19 @@ type Cluster struct {
 // Start starts the nodes, and waits until all of them accept pushes. If a node can't be started or ctx ends first,
 // Start stops all nodes and returns an error.
 func Start(ctx context.Context, cfg Config) (*Cluster, error) {
+	c, err := New(cfg)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := c.start(ctx); err != nil {
+		return nil, errors.Join(err, c.Stop())
+	}
+	return c, nil
+}
+
+// New creates the nodes without starting them. It fails if it can't create cfg.Dir, or finds no free ports.
+func New(cfg Config) (*Cluster, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the cluster's directory: %w", err)
 	}
@@ -70,17 +83,13 @@ func Start(ctx context.Context, cfg Config) (*Cluster, error) {
 		cfg:    cfg,
 		client: &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}},
 	}
-	if err := c.start(ctx); err != nil {
+	if err := c.addNodes(); err != nil {
 		return nil, errors.Join(err, c.Stop())
 	}
 	return c, nil
 }
 
 func (c *Cluster) start(ctx context.Context) error {
-	if err := c.addNodes(); err != nil {
-		return err
-	}
-
 	for _, n := range c.Nodes {
 		if err := n.Start(); err != nil {
 			return err
