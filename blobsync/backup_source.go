@@ -12,6 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/model"
+	"pier/internal/wait"
 )
 
 // Source provides blobs from outside the cluster, usually from a backup. A node falls back to it when no reachable node
@@ -33,11 +34,8 @@ const (
 
 // receiveFromSource downloads the rest of a blob from Config.Source.
 func (f *fetcher) receiveFromSource(ctx context.Context, d *download) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-
-	idle := time.AfterFunc(idleTimeout, func() { cancel(errIdle) })
-	defer idle.Stop()
+	ctx, idle := wait.WithStallTimer(ctx, idleTimeout, errIdle)
+	defer idle.Close()
 
 	w := &sourceWriter{ctx: ctx, fetches: f, download: d, skip: d.partial.Size(), idle: idle}
 	err := f.cfg.Source.ReadBlob(ctx, d.blob.Digest, w)
@@ -67,12 +65,12 @@ type sourceWriter struct {
 	fetches  *fetcher
 	download *download
 	skip     int64 // how many leading bytes to discard, because the download already has them
-	idle     *time.Timer
+	idle     *wait.StallTimer
 }
 
 func (w *sourceWriter) Write(p []byte) (int, error) {
-	w.idle.Stop()
-	defer w.idle.Reset(idleTimeout)
+	w.idle.Pause()
+	defer w.idle.Restart()
 
 	skipped := min(w.skip, int64(len(p)))
 	w.skip -= skipped

@@ -454,7 +454,7 @@ func (a *replicationAttempt) ensureOn(ctx context.Context, id model.NodeID, endp
 	stop := s.cfg.PeerStats.AfterUnusable(id, func() { send(ensureResponse{kind: nodeUnusable}) })
 	defer stop()
 
-	_ = wait.Backoff(ctx, minBackoff, maxEnsureBackoff, func() bool {
+	_ = wait.Backoff{First: minBackoff, Longest: 4 * time.Second}.Retry(ctx, func() bool {
 		switch {
 		case id != s.peers.ID():
 			err := a.ensureOnPeer(ctx, id, endpoint, blobs, report)

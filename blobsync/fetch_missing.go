@@ -301,19 +301,22 @@ func (m *missingBlobs) downloadOrRestore(ctx context.Context, p *pending, b mode
 	return err
 }
 
+var downloadBackoff = wait.Backoff{First: minBackoff, Longest: 30 * time.Second}
+
 // backOff schedules the retry of a download that failed with err, and doubles the backoff. The caller must hold m.mu.
 func (m *missingBlobs) backOff(ctx context.Context, p *pending, err error) {
 	m.retryAfter(p, p.backoff)
 
 	// Warn only once per blob, when its backoff reaches the maximum.
-	reachesMax := p.backoff < maxBackoff && 2*p.backoff >= maxBackoff
+	next := downloadBackoff.After(p.backoff)
+	reachesMax := next > p.backoff && next == downloadBackoff.Longest
 	if reachesMax && ctx.Err() == nil {
 		m.warnings.Do(func() {
 			m.cfg.Logger.Warn("still can't download a blob", "digest", p.blob.Digest, "err", err)
 		})
 	}
 
-	p.backoff = min(2*p.backoff, maxBackoff)
+	p.backoff = next
 }
 
 // retryAfter puts a blob back in the queue after a pause. The caller must hold m.mu.
@@ -335,7 +338,7 @@ func (m *missingBlobs) reread(p *pending) bool {
 
 	err := m.store.Quarantine.Reread(p.blob.Digest)
 
-	p.rereadBackoff = max(2*p.rereadBackoff, minBackoff)
+	p.rereadBackoff = wait.Backoff{First: minBackoff}.After(p.rereadBackoff)
 	p.nextReread = time.Now().Add(p.rereadBackoff)
 
 	return err == nil

@@ -17,11 +17,8 @@ import (
 	"pier/internal/wait"
 )
 
-// The backoff between attempts to release a surplus replica doubles from minReleaseBackoff up to maxReleaseBackoff.
-const (
-	minReleaseBackoff = time.Second
-	maxReleaseBackoff = 5 * time.Minute
-)
+// releaseBackoff spaces the attempts to release a surplus replica.
+var releaseBackoff = wait.Backoff{First: time.Second, Longest: 5 * time.Minute}
 
 // surplusBlobs tracks the replicas that are on this disk although only other nodes should hold them. Such a replica is
 // released, that is, marked as cached, once the blob is fully replicated on nodes that rank higher than this node.
@@ -46,7 +43,7 @@ func (s *surplusBlobs) add(b model.Blob) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	s.blobs[b.Digest] = &surplusBlob{Blob: b, backoff: minReleaseBackoff}
+	s.blobs[b.Digest] = &surplusBlob{Blob: b, backoff: releaseBackoff.First}
 	signal(s.added)
 }
 
@@ -57,7 +54,7 @@ func (s *surplusBlobs) retryAll() {
 
 	for _, b := range s.blobs {
 		b.due = time.Time{}
-		b.backoff = minReleaseBackoff
+		b.backoff = releaseBackoff.First
 		signal(s.added)
 	}
 }
@@ -77,7 +74,7 @@ func (s *surplusBlobs) count() int64 {
 // run releases surplus replicas until ctx ends.
 func (s *surplusBlobs) run(ctx context.Context) {
 	for {
-		if err := wait.Sleep(ctx, minReleaseBackoff); err != nil {
+		if err := wait.Sleep(ctx, releaseBackoff.First); err != nil {
 			return
 		}
 		if err := s.cfg.WaitChecked(ctx); err != nil {
@@ -105,12 +102,12 @@ func (s *surplusBlobs) takeDue() (due []model.Blob, next time.Time) {
 	defer s.mu.Unlock()
 
 	now := time.Now()
-	next = now.Add(maxReleaseBackoff)
+	next = now.Add(releaseBackoff.Longest)
 	for _, b := range s.blobs {
 		if !b.due.After(now) {
 			due = append(due, b.Blob)
 			b.due = now.Add(b.backoff)
-			b.backoff = min(2*b.backoff, maxReleaseBackoff)
+			b.backoff = releaseBackoff.After(b.backoff)
 		}
 
 		if b.due.Before(next) {

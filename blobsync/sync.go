@@ -236,11 +236,8 @@ const (
 	// pageSize is how many blobs are read from the state, or listed in a request to another node, in one batch.
 	pageSize = 1000
 
-	// The backoff between retries doubles from minBackoff up to maxBackoff, or up to maxEnsureBackoff while a push is
-	// waiting.
-	minBackoff       = 250 * time.Millisecond
-	maxBackoff       = 30 * time.Second
-	maxEnsureBackoff = 4 * time.Second
+	// minBackoff is the delay before the first retry of a transfer.
+	minBackoff = 250 * time.Millisecond
 
 	// maxBurst is the most bytes by which downloads may briefly get ahead of Config.Rate.
 	maxBurst = 4 << 20

@@ -212,16 +212,13 @@ func (t *tailedUploads) copy(ctx context.Context, u *tailedUpload) (blob model.B
 // receive sends one request for the rest of an upload, and appends the response to the copy. It returns only local
 // errors. If the network or the other node fails, it returns nil, so that the caller retries.
 func (t *tailedUploads) receive(ctx context.Context, u *tailedUpload, buf []byte) error {
-	requestCtx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	requestCtx, idle := wait.WithStallTimer(ctx, idleTimeout, errIdle)
+	defer idle.Close()
 
 	t.mu.Lock()
 	url := fmt.Sprintf("http://%s/blobs/uploads/%s?offset=%d", u.notice.From, u.notice.Name, u.file.Size())
-	u.reconnect = cancel
+	u.reconnect = idle.Close
 	t.mu.Unlock()
-
-	idle := time.AfterFunc(idleTimeout, cancel)
-	defer idle.Stop()
 
 	req, err := http.NewRequestWithContext(requestCtx, http.MethodGet, url, nil)
 	if err != nil {
@@ -239,23 +236,17 @@ func (t *tailedUploads) receive(ctx context.Context, u *tailedUpload, buf []byte
 		return nil
 	}
 
-	return t.appendBody(ctx, u.file, resp.Body, idle, buf)
+	return t.appendBody(ctx, u.file, idle.Watch(resp.Body), buf)
 }
 
-// appendBody appends body to file until reading fails or ctx ends, and returns only write errors. The idle timer runs
-// only while appendBody waits for data.
-func (t *tailedUploads) appendBody(
-	ctx context.Context, file *store.TailedFile, body io.Reader, idle *time.Timer, buf []byte,
-) error {
+// appendBody appends body to file until reading fails or ctx ends, and returns only write errors.
+func (t *tailedUploads) appendBody(ctx context.Context, file *store.TailedFile, body io.Reader, buf []byte) error {
 	limit := t.fetches.limit
 
 	for {
 		// Read only up to the next multiple of the buffer size, because aligned writes are faster.
 		chunk := buf[file.Size()%copyBuffer:]
-
-		idle.Reset(idleTimeout)
 		n, readErr := body.Read(chunk)
-		idle.Stop()
 
 		t.fetches.received.Add(int64(n))
 		t.bytes.Add(int64(n))

@@ -64,7 +64,7 @@ func (v *voteKeeper) register(mux *http.ServeMux) { handle(mux, "boot", v.serveB
 // run enables voting once that is safe, and starts over if the disk later turns out to be outdated. It returns
 // ErrCopied if another node is running with a copy of this node's disk.
 func (v *voteKeeper) run(ctx context.Context) error {
-	backoff := minBackoff
+	backoff := peerBackoff.First
 	for {
 		changed := v.changed.Wait()
 		done, err := v.advance(ctx)
@@ -81,11 +81,11 @@ func (v *voteKeeper) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-			backoff = minBackoff
+			backoff = peerBackoff.First
 		case <-retry:
 		}
 
-		backoff = min(2*backoff, maxBackoff)
+		backoff = peerBackoff.After(backoff)
 	}
 }
 

@@ -102,7 +102,7 @@ type confirmation struct {
 // askAll asks the leader which changes have been acknowledged, and then asks each node to confirm them.
 func (hs *leaseHolders) askAll(ctx context.Context, holders []holder, confirmed chan<- confirmation) {
 	var index uint64
-	err := wait.Retry(ctx, minBackoff, func() bool {
+	err := wait.Retry(ctx, peerBackoff.First, func() bool {
 		var err error
 		index, err = hs.reads.reads.wait(ctx)
 		return err == nil
@@ -116,7 +116,7 @@ func (hs *leaseHolders) askAll(ctx context.Context, holders []holder, confirmed 
 
 // askUntilConfirmed sends the confirmation of a node to confirmed, or gives up when ctx is canceled.
 func (hs *leaseHolders) askUntilConfirmed(ctx context.Context, h holder, index uint64, confirmed chan<- confirmation) {
-	_ = wait.Backoff(ctx, minBackoff, time.Second, func() bool {
+	_ = wait.Backoff{First: peerBackoff.First, Longest: time.Second}.Retry(ctx, func() bool {
 		var history renewalHistory
 		var err error
 		if h.isMember {

@@ -17,6 +17,7 @@ import (
 	"pier/internal/model"
 	"pier/internal/peerstats"
 	"pier/internal/timing"
+	"pier/internal/wait"
 )
 
 const (
@@ -25,12 +26,11 @@ const (
 	// applyTimeout limits how long Propose waits for the local state to apply a committed command.
 	applyTimeout = 5 * time.Second
 
-	// The delay between retries starts at minBackoff and doubles until it reaches maxBackoff.
-	minBackoff = 20 * time.Millisecond
-	maxBackoff = 250 * time.Millisecond
-
 	maxCommandSize = 8 << 20
 )
+
+// peerBackoff spaces the attempts at a request to the leader or the voters.
+var peerBackoff = wait.Backoff{First: 20 * time.Millisecond, Longest: 250 * time.Millisecond}
 
 // forwarder appends commands to the replicated log. On a follower, it forwards them to the leader.
 type forwarder struct{ node *node }
@@ -93,7 +93,7 @@ func (f *forwarder) appendEntry(ctx context.Context, cmd []byte) ([]byte, uint64
 		return f.proposeHere(ctx, cmd)
 	}
 
-	backoff := minBackoff
+	backoff := peerBackoff.First
 	for {
 		leaderChanged := f.node.raft.LeaderChange.Wait()
 		if f.node.identity.isRemoved() {
@@ -119,7 +119,7 @@ func (f *forwarder) appendEntry(ctx context.Context, cmd []byte) ([]byte, uint64
 			return nil, 0, &model.UnavailableError{Reason: "this node is stopping"}
 		case <-leaderChanged:
 		case <-time.After(backoff):
-			backoff = min(2*backoff, maxBackoff)
+			backoff = peerBackoff.After(backoff)
 		}
 	}
 }

@@ -96,7 +96,7 @@ func (r *reader) read(ctx context.Context) error {
 			return r.finishRead(ctx, began, index)
 		}
 
-		if err := wait.Sleep(ctx, minBackoff); err != nil {
+		if err := wait.Sleep(ctx, peerBackoff.First); err != nil {
 			return r.noQuorum(ctx, fmt.Errorf("%w (%w)", ErrNoQuorum, readErr))
 		}
 	}

@@ -17,10 +17,9 @@ const (
 	minCompactionSize = 16 << 20
 	// compactorInterval is how often the compactor looks at the state file.
 	compactorInterval = 2 * time.Second
-	// The delay after a failed compaction doubles from minCompactionBackoff up to maxCompactionBackoff.
-	minCompactionBackoff = 10 * time.Second
-	maxCompactionBackoff = time.Hour
 )
+
+var compactionBackoff = wait.Backoff{First: 10 * time.Second, Longest: time.Hour}
 
 // fileUsage describes the state file, in bytes.
 type fileUsage struct {
@@ -92,7 +91,7 @@ func (c *Compactor) Run(ctx context.Context) error {
 			continue
 		}
 
-		backoff = min(max(2*backoff, minCompactionBackoff), maxCompactionBackoff)
+		backoff = compactionBackoff.After(backoff)
 		retryAt = time.Now().Add(backoff)
 		c.logger.Warn("can't compact the state file", "err", err, "retry", backoff)
 	}

@@ -28,16 +28,16 @@ const retryPeriod = 2 * time.Minute
 func (r retries) do(ctx context.Context, try func() error) error {
 	var firstFailure time.Time
 
-	for attempt := retries(0); ; attempt++ {
+	for attempt := 0; ; attempt++ {
 		err := try()
 		if attempt == 0 {
 			firstFailure = time.Now()
 		}
-		if attempt == r || !isTemporary(err) || time.Since(firstFailure) > retryPeriod {
+		if attempt == int(r) || !isTemporary(err) || time.Since(firstFailure) > retryPeriod {
 			return err
 		}
 
-		if wait.Sleep(ctx, time.Second<<attempt) != nil {
+		if wait.Sleep(ctx, wait.Backoff{First: time.Second}.Nth(attempt+1)) != nil {
 			return errors.Join(err, ctx.Err())
 		}
 	}

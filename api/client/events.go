@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"pier/internal/wait"
 )
 
 // Event records a change to a tag or a repository, or new findings in an image. Fields that don't apply to the event's
@@ -156,11 +158,8 @@ func (c *Client) StreamEvents(ctx context.Context, in EventsRequest, handle func
 		return err
 	}
 
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	idleTimer := time.AfterFunc(streamIdleTimeout, cancel)
-	defer idleTimer.Stop()
+	ctx, idle := wait.WithStallTimer(ctx, streamIdleTimeout, fmt.Errorf("it sent nothing for %s", streamIdleTimeout))
+	defer idle.Close()
 
 	resp, err := c.send(ctx, http.MethodGet, Prefix+PathEventStream+"?"+query.Encode(), controlScope, "", nil)
 	if err != nil {
@@ -169,11 +168,8 @@ func (c *Client) StreamEvents(ctx context.Context, in EventsRequest, handle func
 	defer func() { _ = resp.Body.Close() }()
 
 	var event Event
-	scanner := bufio.NewScanner(resp.Body)
+	scanner := bufio.NewScanner(idle.Watch(resp.Body))
 	for scanner.Scan() {
-		// Time spent in a slow handler must not count as silence from the node.
-		idleTimer.Stop()
-
 		line := scanner.Text()
 		field, value, _ := strings.Cut(line, ": ")
 
@@ -192,8 +188,6 @@ func (c *Client) StreamEvents(ctx context.Context, in EventsRequest, handle func
 			}
 			event = Event{}
 		}
-
-		idleTimer.Reset(streamIdleTimeout)
 	}
 
 	if err := scanner.Err(); err != nil {

@@ -1,15 +1,14 @@
 package client
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"pier/internal/egress"
 	"pier/internal/model"
+	"pier/internal/wait"
 )
 
 // strictTimeout is how long a node may stay silent towards the result of Client.Strict, before or during a response.
@@ -30,17 +29,17 @@ func (c *Client) Strict() *Client {
 }
 
 func (c *Client) roundTripStrictly(req *http.Request) (*http.Response, error) {
-	ctx, cancel := context.WithCancelCause(req.Context())
+	silence := fmt.Errorf("the node at %s sent nothing for %s", c.address, strictTimeout)
+	ctx, stall := wait.WithStallTimer(req.Context(), strictTimeout, silence)
+	stall.Pause() // Until the response begins, the transport's own timeouts apply.
 
 	resp, err := c.roundTrip(req.WithContext(ctx))
 	if err != nil {
-		cancel(nil)
+		stall.Close()
 		return nil, err
 	}
 
-	silence := fmt.Errorf("the node at %s sent nothing for %s", c.address, strictTimeout)
-	resp.Body = egress.LimitSilence(ctx, cancel, resp.Body, strictTimeout, silence)
-
+	resp.Body = stall.Watch(resp.Body)
 	if err := checkCurrent(resp.Header); err != nil {
 		_ = resp.Body.Close()
 		return nil, err

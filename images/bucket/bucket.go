@@ -244,7 +244,7 @@ func (s *session) repeat(ctx context.Context, last *fault, maxPause time.Duratio
 		}
 
 		// A job that doesn't back off requests its own checks.
-		pause = min(2*pause, maxPause)
+		pause = wait.Backoff{First: time.Second, Longest: maxPause}.After(pause)
 		if pause > time.Second {
 			s.requestCheck()
 		}

@@ -234,10 +234,8 @@ func (r *reader) load(ctx context.Context, p *piece) (mayRetry bool, err error) 
 		return false, err
 	}
 
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	silence := time.AfterFunc(requestTimeout, func() { cancel(errSilent) })
-	defer silence.Stop()
+	ctx, silence := wait.WithStallTimer(ctx, requestTimeout, errSilent)
+	defer silence.Close()
 
 	body, err := r.folder.Get(ctx, string(r.object.Key), p.start, p.end)
 	if err != nil {
@@ -246,14 +244,9 @@ func (r *reader) load(ctx context.Context, p *piece) (mayRetry bool, err error) 
 	}
 	defer func() { _ = body.Close() }()
 
-	for rest := p.data; len(rest) > 0; {
-		silence.Reset(requestTimeout)
-		n, err := body.Read(rest)
-		rest = rest[n:]
-		if err != nil && len(rest) > 0 {
-			r.Requests.NoteError(ctx)
-			return true, err
-		}
+	if _, err := io.ReadFull(silence.Watch(body), p.data); err != nil {
+		r.Requests.NoteError(ctx)
+		return true, err
 	}
 
 	recorded := r.object.Checksums[p.start/model.PieceSize*crc32.Size:]

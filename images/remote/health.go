@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"pier/internal/wait"
+
 	"github.com/opencontainers/go-digest"
 )
 
@@ -259,7 +261,7 @@ func (b backoff) nextLength() time.Duration {
 	case time.Since(b.until) > DefaultBackoff:
 		return firstBackoff
 	}
-	return min(2*b.length, DefaultBackoff)
+	return wait.Backoff{First: firstBackoff, Longest: DefaultBackoff}.After(b.length)
 }
 
 // makeSpace prepares for one more backoff, by forgetting the one that ends first if necessary. The caller holds mu.

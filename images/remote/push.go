@@ -306,7 +306,7 @@ func (p *Pusher) do(ctx context.Context, repo string, operation func(context.Con
 		}
 
 		failure := p.client.newError(err, trace).explained(trace.explanation.text)
-		delay := cmp.Or(trace.retryAfter, firstPause<<(attempt-1))
+		delay := cmp.Or(trace.retryAfter, wait.Backoff{First: firstPause}.Nth(attempt))
 
 		// Without Retry-After, a 503 may concern only this request.
 		asksForPause := failure.IsRateLimit() || (isBusy(failure.Status) && trace.retryAfter > 0)

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"pier/internal/egress"
 	"pier/internal/lockout"
+	"pier/internal/wait"
 )
 
 // trace accompanies the requests of one operation, which run one after another. It collects what the errors of oras-go
@@ -74,9 +74,7 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 		timeout = headTimeout
 	}
 
-	ctx, cancel := context.WithCancelCause(req.Context())
-	silence := fmt.Errorf("%w for %s", errSilence, timeout)
-	timer := time.AfterFunc(timeout, func() { cancel(silence) })
+	ctx, stall := wait.WithStallTimer(req.Context(), timeout, fmt.Errorf("%w for %s", errSilence, timeout))
 
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
@@ -85,15 +83,14 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 
 	outgoing := req.WithContext(ctx)
 	if req.ContentLength > 0 {
-		outgoing.Body = progressBody{ReadCloser: req.Body, timer: timer, timeout: timeout}
+		outgoing.Body = progressBody{ReadCloser: req.Body, stall: stall}
 	}
 
 	resp, err := c.transport.RoundTrip(outgoing)
-	timer.Stop()
 	if err != nil {
 		trace.unreachable = !connected.Load() && req.URL.Host == c.base.Host
 		err = cmp.Or(context.Cause(ctx), err)
-		cancel(nil)
+		stall.Close()
 		return nil, err
 	}
 
@@ -101,7 +98,7 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	trace.limitUsedUp = c.health.observeRateLimit(resp.Header)
 	trace.retryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
 
-	resp.Body = egress.LimitSilence(ctx, cancel, resp.Body, timeout, silence)
+	resp.Body = stall.Watch(resp.Body)
 	resp.Request = req
 	return resp, nil
 }
@@ -115,11 +112,10 @@ func mediaTypeOf(resp *http.Response) string {
 // progressBody is a request body that postpones the timeout whenever a part of it has been sent.
 type progressBody struct {
 	io.ReadCloser
-	timer   *time.Timer
-	timeout time.Duration
+	stall *wait.StallTimer
 }
 
 func (b progressBody) Read(p []byte) (int, error) {
-	b.timer.Reset(b.timeout)
+	b.stall.Restart()
 	return b.ReadCloser.Read(p)
 }

@@ -20,13 +20,11 @@ const (
 	// saveInterval is the minimum time between two writes of the positions to the replicated state.
 	saveInterval = time.Second
 
-	// The delay after a failed attempt starts at minBackoff, and doubles up to maxBackoff.
-	minBackoff = time.Second
-	maxBackoff = 5 * time.Minute
-
 	// maxRejections is how many times a receiver may reject an event before the event is skipped.
 	maxRejections = 3
 )
+
+var deliveryBackoff = wait.Backoff{First: time.Second, Longest: 5 * time.Minute}
 
 // Attempt is the key under which delivery attempts are counted: the name of the webhook, and the outcome.
 type Attempt struct {
@@ -302,9 +300,8 @@ func (s *Sender) readBatch(
 // maxRejections times. It records each outcome in position, and reports false if ctx ends first.
 func (s *Sender) deliver(ctx context.Context, r *receiver, id string, m message, position *Position) bool {
 	rejections := 0
-	backoff := minBackoff
 
-	for {
+	for attempt := 1; ; attempt++ {
 		if !s.awaitLeading(ctx) || !s.awaitActive(ctx, r.Webhook) {
 			return false
 		}
@@ -342,7 +339,7 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, m message,
 			s.cfg.Logger.Warn("webhook delivery failed; will retry", "webhook", r.Name, "event", id, "err", result.Failure)
 		}
 
-		delay := max(backoff, result.retryAfter)
+		delay := max(deliveryBackoff.Nth(attempt), result.retryAfter)
 		position.Failure = result.Failure
 		position.FailsSince = cmp.Or(position.FailsSince, now)
 		position.NextTry = now.Add(delay)
@@ -351,7 +348,6 @@ func (s *Sender) deliver(ctx context.Context, r *receiver, id string, m message,
 		if err := wait.Sleep(ctx, delay); err != nil {
 			return false
 		}
-		backoff = min(2*backoff, maxBackoff)
 	}
 }
 

@@ -33,9 +33,9 @@ const StreamedPart = 16 << 20
 const (
 	// partsAtOnce is how many streamed parts of an object are sent at a time, because S3 limits each connection's speed.
 	partsAtOnce = 4
-	// lastRetryPause is the longest of the doubling pauses after which a part is sent again.
-	lastRetryPause = 8 * time.Second
-	abortTimeout   = 10 * time.Second
+	// partAttempts is how often a part is sent at most.
+	partAttempts = 5
+	abortTimeout = 10 * time.Second
 )
 
 // ErrSize means that an upload has got more or fewer bytes than announced.
@@ -181,13 +181,14 @@ func (w *objectWriter) uploadPart() error {
 // retry repeats a request whose failure would waste the other parts, and fails the upload when it gives up. The retries
 // of minio-go are at most a second apart, which is too short for a server that throttles.
 func (w *objectWriter) retry(request func() error) error {
-	for pause := time.Second; ; pause *= 2 {
+	for attempt := 1; ; attempt++ {
 		err := w.folder.Explain(request())
 		if err == nil {
 			return nil
 		}
 
-		if IsRefusal(err) || pause > lastRetryPause || wait.Sleep(w.ctx, pause) != nil {
+		pause := wait.Backoff{First: time.Second}.Nth(attempt)
+		if IsRefusal(err) || attempt == partAttempts || wait.Sleep(w.ctx, pause) != nil {
 			w.fail(err)
 			return err
 		}

@@ -21,21 +21,7 @@ func Sleep(ctx context.Context, d time.Duration) error {
 // Retry calls try until it returns true, with a fixed pause between the attempts. It returns ctx.Err() if ctx is done
 // before then. The first attempt is always made, even if ctx is already done.
 func Retry(ctx context.Context, pause time.Duration, try func() (done bool)) error {
-	return Backoff(ctx, pause, pause, try)
-}
-
-// Backoff is like Retry, but with exponential backoff: first is the initial pause, which doubles after each attempt up
-// to a maximum of longest. It returns ctx.Err() if ctx is done before try returns true.
-func Backoff(ctx context.Context, first, longest time.Duration, try func() (done bool)) error {
-	pause := first
-	for !try() {
-		if err := Sleep(ctx, pause); err != nil {
-			return err
-		}
-		pause = min(2*pause, longest)
-	}
-
-	return nil
+	return Backoff{First: pause, Longest: pause}.Retry(ctx, try)
 }
 
 // Every calls do once per interval until ctx is done, starting after the first interval. Calls never overlap. As with a

@@ -27,7 +27,7 @@ func TestBackoffDoublesItsPauseUpToTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var seconds []float64
 		began := time.Now()
-		err := Backoff(t.Context(), time.Second, 4*time.Second, func() bool {
+		err := Backoff{First: time.Second, Longest: 4 * time.Second}.Retry(t.Context(), func() bool {
 			seconds = append(seconds, time.Since(began).Seconds())
 			return len(seconds) == 5
 		})

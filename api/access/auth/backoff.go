@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"maps"
 	"time"
+
+	"pier/internal/wait"
 )
 
 const (
@@ -107,7 +109,6 @@ func (b *loginBackoff) remaining(key string, now time.Time) time.Duration {
 		return 0
 	}
 
-	doublings := min(failures.count-b.threshold, 16)
-	delay := min(initialBackoff<<doublings, b.maxDelay)
+	delay := wait.Backoff{First: initialBackoff, Longest: b.maxDelay}.Nth(failures.count - b.threshold + 1)
 	return max(0, delay-now.Sub(failures.last))
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"pier/internal/wait"
+
 	"golang.org/x/crypto/acme"
 )
 
@@ -51,5 +53,5 @@ func requestBackoff(n int, _ *http.Request, resp *http.Response) time.Duration {
 		return 0
 	}
 
-	return time.Second << (n - 1)
+	return wait.Backoff{First: time.Second}.Nth(n)
 }

@@ -164,7 +164,7 @@ func (p *parts) followCatchUp(ctx context.Context) error {
 	began := time.Now()
 	var reasons logqueue.Repeats
 
-	return wait.Backoff(ctx, 100*time.Millisecond, 2*time.Second, func() bool {
+	return wait.Backoff{First: 100 * time.Millisecond, Longest: 2 * time.Second}.Retry(ctx, func() bool {
 		err := p.checkRestart()
 		if p.catchUp.done.Load() {
 			return true

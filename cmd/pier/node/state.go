@@ -193,15 +193,13 @@ func (p *parts) repairState(ctx context.Context) error {
 		return err
 	}
 
-	for backoff := time.Second; ; backoff = min(2*backoff, maxRepairBackoff) {
+	err := wait.Backoff{First: time.Second, Longest: maxRepairBackoff}.Retry(ctx, func() bool {
 		err := p.cluster.FetchState(ctx, p.stageRepair)
-		if err == nil {
-			return ErrRestart
+		if err != nil {
+			p.opts.Logger.Warn("can't repair the damaged state", "err", err)
 		}
+		return err == nil
+	})
 
-		p.opts.Logger.Warn("can't repair the damaged state", "err", err)
-		if err := wait.Sleep(ctx, backoff); err != nil {
-			return err
-		}
-	}
+	return cmp.Or(err, ErrRestart)
 }

@@ -24,11 +24,10 @@ const (
 	emptyInterval = 30 * time.Second
 	// reposAtOnce is how many repositories are copied at a time.
 	reposAtOnce = 4
-	// firstPause is how long no attempt starts after either registry has failed as a whole. The pause doubles with each
-	// further failure, up to longestPause.
-	firstPause   = time.Second
-	longestPause = 30 * time.Second
 )
+
+// outageBackoff says how long no attempt starts after either registry has failed as a whole.
+var outageBackoff = wait.Backoff{First: time.Second, Longest: 30 * time.Second}
 
 // Options control Follow. All functions are required, and only one of them is called at a time.
 type Options struct {
@@ -111,7 +110,7 @@ func Follow(ctx context.Context, api *client.Client, o Options) error {
 
 // connect waits until the destination is reachable.
 func (f *follower) connect(ctx context.Context) (destination *remote.Client, err error) {
-	waitErr := wait.Backoff(ctx, firstPause, longestPause, func() bool {
+	waitErr := outageBackoff.Retry(ctx, func() bool {
 		destination, err = f.Connect(ctx)
 		if !errors.Is(err, transfer.ErrUnreachable) {
 			return true
@@ -333,7 +332,7 @@ func (f *follower) finish(ctx context.Context, e ending) {
 
 	// Concurrent attempts count as one failure.
 	if !time.Now().Before(f.pausedUntil) {
-		f.pause = min(max(2*f.pause, firstPause), longestPause)
+		f.pause = outageBackoff.After(f.pause)
 		f.pausedUntil = time.Now().Add(f.pause)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"pier/internal/wait"
 )
 
 const (
@@ -12,10 +14,10 @@ const (
 	wholeRepository = ""
 	// maxReferences is how many references a task names before it covers its whole repository instead.
 	maxReferences = 1000
-	// firstRetry is the delay before a failed image is tried again. It doubles with each failure, up to longestRetry.
-	firstRetry   = 5 * time.Second
-	longestRetry = 10 * time.Minute
 )
+
+// imageBackoff spaces the attempts to copy an image that has failed.
+var imageBackoff = wait.Backoff{First: 5 * time.Second, Longest: 10 * time.Minute}
 
 // task is the work that is due in one repository.
 type task struct {
@@ -137,7 +139,7 @@ func (q *queue) finish(t *task, failed []string) {
 
 	for _, reference := range failed {
 		last := cmp.Or(previous[reference], &retry{})
-		delay := min(max(2*last.delay, firstRetry), longestRetry)
+		delay := imageBackoff.After(last.delay)
 
 		// An image that has failed before has been missing since then, whichever other work its task had.
 		next[reference] = &retry{since: cmp.Or(last.since, t.since), delay: delay, at: time.Now().Add(delay)}

@@ -249,6 +249,6 @@ func (f *follower) updateBackoff(result Result) {
 		return
 	}
 
-	delay := min(max(2*f.backoffs[key].delay, firstRetry), f.Every)
+	delay := wait.Backoff{First: firstRetry, Longest: f.Every}.After(f.backoffs[key].delay)
 	f.backoffs[key] = backoff{delay: delay, until: time.Now().Add(delay)}
 }

@@ -271,7 +271,7 @@ func (o *eventsOptions) execute(event client.Event, input []byte) error {
 		"PIER_EVENT_RESTORED="+strconv.FormatBool(event.Restored),
 	)
 
-	return wait.Backoff(o.Context(), time.Second, 5*time.Minute, func() bool {
+	return wait.Backoff{First: time.Second, Longest: 5 * time.Minute}.Retry(o.Context(), func() bool {
 		script := exec.CommandContext(o.Context(), "sh", "-c", o.script)
 		script.Env = env
 		script.Stdin = bytes.NewReader(input)
