@@ -272,3 +272,40 @@ func parentsTowardTag(tx *bolt.Tx, it item, budget *int) []hash {
 		}
 	}
 }
+
+// maxParents limits how many of the manifests that reference an item are listed, for example in a ReferencedError.
+const maxParents = 10
+
+// referencingManifests lists up to maxParents manifests in a repository that reference h.
+func referencingManifests(tx *bolt.Tx, repo repoID, h hash) []hash {
+	manifests := keysBelow[hash](tx, tableNeeds, repo.key(string(h)), maxParents)
+	for i, k := range manifests {
+		manifests[i] = k[createdBytes:]
+	}
+
+	return manifests
+}
+
+// maxIndexes limits how many indexes are examined when a referrer is deleted, because the search blocks all other
+// commands.
+const maxIndexes = 10_000
+
+// indexesOfBoth returns up to maxParents indexes that list both a referrer and its subject. Only such indexes prevent
+// the referrer from being deleted. If there are too many indexes to examine, indexesOfBoth assumes, to be safe, that
+// the first unexamined index lists the subject.
+func indexesOfBoth(tx *bolt.Tx, repo repoID, referrer, subject hash) []hash {
+	references := tx.Bucket(tableNeeds)
+
+	var indexes []hash
+	for i, k := range keysBelow[string](tx, tableNeeds, repo.key(string(referrer)), maxIndexes+1) {
+		if len(indexes) == maxParents {
+			break
+		}
+
+		if i == maxIndexes || references.Get(repo.key(string(subject), k)) != nil {
+			indexes = append(indexes, hash(k[createdBytes:]))
+		}
+	}
+
+	return indexes
+}
