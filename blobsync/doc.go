@@ -4,7 +4,8 @@
 // Start with [Sync] in sync.go, and then follow one of its three jobs:
 //
 //   - A push waits for replicas in [Sync.Ensure] (ensure.go).
-//   - A pull reads through [Sync.Open] (read.go). read_source.go chooses a source, such as a download (fetch.go).
+//   - A pull reads through [Sync.Open] (read.go). read_source.go chooses a source, such as a download (fetch.go),
+//     whose bytes fetch_transfer.go receives.
 //   - In the background, compare.go finds missing and surplus replicas, which fetch_missing.go and release.go resolve.
 //
 // server.go has the protocol between nodes, and DESIGN.md gives the reasons for the design. The package doesn't depend
