@@ -1,8 +1,6 @@
 package backup
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,49 +12,18 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/opencontainers/go-digest"
-	"golang.org/x/sync/errgroup"
 
 	"pier/api/client"
 	"pier/fsm"
-	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/s3"
-	"pier/internal/wait"
 )
 
-const (
-	// defaultConcurrency is how many blobs are backed up or restored in parallel.
-	defaultConcurrency = 4
-	// holdHours is the number of hours, including the current one, for which a backup asks the cluster to keep all images.
-	holdHours = 2
-	// holdRenewalInterval is how often a backup renews its hold, which keeps garbage collection from removing images. A
-	// hold expires ten minutes after its last renewal.
-	holdRenewalInterval = 3 * time.Minute
-	// releaseTimeout limits how long a finished or canceled backup tries to release its hold or its lock.
-	releaseTimeout = 10 * time.Second
-)
-
-// Progress is a callback that is told how many bytes of blobs have been processed, out of the total. It may be called
-// concurrently.
-type Progress func(done, total int64)
-
-// UnknownTotal is the total of a step whose size isn't known in advance.
-const UnknownTotal = -1
-
-// StepProgress is a callback that is told which step is running, and how much of it is done. Each step has its own
-// unit, and total may be UnknownTotal. The callback may be called concurrently.
-type StepProgress func(done, total int64, step string)
-
-func (p StepProgress) report(done, total int64, step string) {
-	if p != nil {
-		p(done, total, step)
-	}
-}
+// defaultConcurrency is how many blobs are backed up or restored in parallel.
+const defaultConcurrency = 4
 
 // Source supplies the content of a backup. Its methods behave like those of *client.Client.
 type Source interface {
@@ -64,19 +31,6 @@ type Source interface {
 	OpenBlob(ctx context.Context, d digest.Digest) (io.ReadCloser, error)
 	ReadBlobs(ctx context.Context, digests []digest.Digest) (map[digest.Digest][]byte, error)
 	PullManifest(ctx context.Context, repo string, d digest.Digest) (mediaType string, body []byte, err error)
-}
-
-// fileStatus is what a running backup knows about a blob or manifest.
-type fileStatus struct {
-	size    int64
-	stored  bool // the target had a file of this size when the backup started
-	damaged bool // Verify has marked the file as corrupt
-	listed  bool // the file belongs to this backup
-}
-
-// covers reports whether the backup has no need to write a file of the given size.
-func (f fileStatus) covers(size int64) bool {
-	return f.listed || (f.stored && f.size == size && !f.damaged)
 }
 
 // run is a backup in progress.
@@ -270,43 +224,6 @@ func (t *Target) timeAfter(newest Point) (time.Time, error) {
 	return newest.Time.Add(time.Second), nil
 }
 
-// hold keeps the cluster's garbage collection from removing images, and renews that request until release is called.
-func hold(ctx context.Context, from *client.Client) (release func(), err error) {
-	request := client.HoldRequest{Backup: uuid.NewString(), Hours: holdHours}
-	if err := client.HoldImages.Run(ctx, from, request); err != nil {
-		return nil, err
-	}
-
-	ctx, stopRenewing := context.WithCancel(ctx)
-	waitForRenewal := renewEvery(ctx, holdRenewalInterval, func() {
-		ctx, cancel := context.WithTimeout(ctx, holdRenewalInterval)
-		defer cancel()
-
-		_ = client.HoldImages.Run(ctx, from, request) // The hold lasts long enough for the next renewal to try again.
-	})
-
-	release = func() {
-		stopRenewing()
-		waitForRenewal()
-
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
-		defer cancel()
-
-		// A request for zero hours releases the hold. If the request fails, the hold expires by itself.
-		request.Hours = 0
-		_ = client.HoldImages.Run(ctx, from, request)
-	}
-	return release, nil
-}
-
-// renewEvery calls renew periodically in a goroutine, until ctx is canceled. After canceling ctx, the caller must call
-// finish, which waits for that goroutine to exit.
-func renewEvery(ctx context.Context, interval time.Duration, renew func()) (finish func()) {
-	var running sync.WaitGroup
-	running.Go(func() { wait.Every(ctx, interval, renew) })
-	return running.Wait
-}
-
 // copy downloads a snapshot of the replicated state to tempDir, backs up everything that the snapshot refers to, and
 // finally stores the snapshot itself.
 func (r *run) copy(ctx context.Context, from Source, tempDir string, progress Progress) error {
@@ -373,83 +290,6 @@ func openStateFile(path string) (*fsm.Machine, error) {
 	return state, err
 }
 
-// stepWriter reports that a step of unknown length is still running whenever it is written to.
-type stepWriter struct {
-	onStep StepProgress
-	step   string
-}
-
-func (w stepWriter) Write(p []byte) (int, error) {
-	w.onStep.report(0, UnknownTotal, w.step)
-	return len(p), nil
-}
-
-// copyImages backs up the blobs that state refers to, writes the OCI layouts if the target supports them, and fills in
-// the summary.
-func (r *run) copyImages(ctx context.Context, from Source, state *fsm.State, progress Progress) error {
-	err := state.DamagedManifests(ctx, false, func(m *fsm.DamagedManifestError) error {
-		err := r.repairManifest(ctx, from, state, m)
-		switch {
-		case s3.IsRequestError(err):
-			return err
-		case err != nil && m.Deleted:
-			// No client can pull a manifest from the trash, so the backup still counts as complete.
-			r.point.DamagedInTrash = append(r.point.DamagedInTrash, m.Digest)
-		case err != nil:
-			r.point.Missing = append(r.point.Missing, m.Digest)
-			r.damagedRepos = append(r.damagedRepos, m.Repo)
-		}
-		return ctx.Err()
-	})
-	if err != nil {
-		return err
-	}
-
-	if err := r.copyBlobs(ctx, from, state, progress); err != nil {
-		return err
-	}
-
-	if to, ok := r.to.(layouts); ok {
-		if err := r.writeLayouts(ctx, state, to); err != nil {
-			return err
-		}
-	}
-
-	counts, err := state.Counts()
-	if err != nil {
-		return err
-	}
-	r.point.Repositories = counts.Repositories
-	r.point.Tags = counts.Tags
-
-	r.point.Cluster, err = state.Setting(fsm.SettingClusterID)
-	return err
-}
-
-// repairManifest replaces a manifest that is corrupt in the downloaded state. It first asks the cluster, where another
-// node may have an intact copy, and then falls back to the file that an earlier backup stored.
-// A manifest in the trash can't be pulled, so only that file can repair it.
-func (r *run) repairManifest(
-	ctx context.Context, from Source, state *fsm.State, damaged *fsm.DamagedManifestError,
-) error {
-	d := damaged.Digest
-	if !damaged.Deleted {
-		if _, body, err := from.PullManifest(ctx, string(damaged.Repo), d); err == nil {
-			return state.RepairManifest(d, body)
-		}
-	}
-	if !r.known.get(d).stored {
-		return damaged
-	}
-
-	var stored bytes.Buffer
-	if err := copyFile(ctx, &stored, r.to, blobFile(d)); err != nil {
-		return err
-	}
-
-	return state.RepairManifest(d, stored.Bytes())
-}
-
 // spool stores what fill writes under name in the backup's folder. The data goes through a file in
 // tempDir, because the target needs to know the size in advance.
 func (r *run) spool(ctx context.Context, to files, tempDir, name string, fill func(io.Writer) error) error {
@@ -465,162 +305,4 @@ func (r *run) spool(ctx context.Context, to files, tempDir, name string, fill fu
 
 	copyTemp := func(w io.Writer) error { return copyFile(ctx, w, directory(tempDir), name) }
 	return r.retries.do(ctx, func() error { return to.write(ctx, r.point.file(name), info.Size(), copyTemp) })
-}
-
-// writeList compresses a "DIGEST SIZE" line for each blob and manifest in the backup, sorted by digest.
-func (r *run) writeList(w io.Writer) error {
-	encoder, err := newEncoder(w)
-	if err != nil {
-		return err
-	}
-
-	var line []byte
-	for d, status := range r.known.sorted() {
-		if !status.listed {
-			continue
-		}
-
-		line = appendListLine(line[:0], d, status.size)
-		if _, err := encoder.Write(line); err != nil {
-			return errors.Join(err, encoder.Close())
-		}
-	}
-
-	return encoder.Close()
-}
-
-// eachBlob calls do for each blob that the state's bucket doesn't have, with up to limit calls in parallel. It stops at
-// the first error.
-func eachBlob(
-	ctx context.Context, state *fsm.State, limit int, progress Progress, do func(context.Context, model.Blob) error,
-) error {
-	counts, err := state.Counts()
-	if err != nil {
-		return err
-	}
-
-	var done atomic.Int64
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(limit)
-
-	for b, err := range state.BlobsOutsideBucket("") {
-		if err != nil {
-			return errors.Join(err, group.Wait())
-		}
-		if err := ctx.Err(); err != nil {
-			// Report the failed copy that canceled the context, if there is one.
-			copyErr := group.Wait()
-			return cmp.Or(copyErr, err)
-		}
-
-		group.Go(func() error {
-			if err := do(ctx, b); err != nil {
-				return fmt.Errorf("copy %s: %w", b.Digest, err)
-			}
-			progress(done.Add(b.Size), counts.Bytes)
-			return nil
-		})
-	}
-
-	return group.Wait()
-}
-
-// leaveOut omits a blob from the backup that it can't copy. The summary reports the blob as missing only if an
-// image refers to it, since any other blob may just be left over from an unfinished push.
-func (r *run) leaveOut(state *fsm.State, d digest.Digest) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	r.known.set(d, fileStatus{damaged: r.known.get(d).damaged})
-
-	if r.snapshot != nil {
-		if len(r.point.Missing) >= maxMissing {
-			return nil
-		}
-		if isStillNeeded, err := isNeeded(r.snapshot.State, d); !isStillNeeded {
-			return err
-		}
-	}
-
-	needed, err := isNeeded(state, d)
-	if err != nil {
-		return err
-	}
-	if needed {
-		r.point.Missing = append(r.point.Missing, d)
-	}
-
-	return nil
-}
-
-// isNeeded reports whether an image refers to a blob.
-func isNeeded(state *fsm.State, b digest.Digest) (bool, error) {
-	reasons, err := state.Why(b)
-	return slices.ContainsFunc(reasons, func(r fsm.Reason) bool { return len(r.Path) > 0 }), err
-}
-
-// keep adds a blob or manifest to the backup if the target has an intact copy, and reports whether it has. It is safe
-// for concurrent use.
-func (r *run) keep(d digest.Digest, size int64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	status := r.known.get(d)
-	if !status.covers(size) {
-		return false
-	}
-
-	status.listed = true
-	r.known.set(d, status)
-	return true
-}
-
-// store adds a blob or manifest to the backup. It calls open and writes the file only if the target doesn't already
-// have an intact copy. It is safe for concurrent use.
-func (r *run) store(ctx context.Context, d digest.Digest, size int64, open func() (io.ReadCloser, error)) (err error) {
-	r.mu.Lock()
-	status := r.known.get(d)
-	r.known.set(d, fileStatus{size: size, damaged: status.damaged, listed: true})
-	r.mu.Unlock()
-
-	if status.covers(size) {
-		return nil
-	}
-
-	// After a failure, another attempt must not take the file for stored.
-	defer func() {
-		if err != nil {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			r.known.set(d, status)
-		}
-	}()
-
-	content, err := open()
-	if err != nil {
-		return err
-	}
-	defer func() { _ = content.Close() }()
-
-	name := blobFile(d)
-	fill := verified(d, func(w io.Writer) error {
-		_, err := io.Copy(w, content)
-		return err
-	})
-	if err := r.to.write(ctx, name, size, fill); err != nil {
-		return err
-	}
-
-	if status.damaged {
-		if err := r.to.remove(ctx, name+damagedSuffix); err != nil {
-			return err
-		}
-	}
-
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	r.point.NewFiles++
-	r.point.NewBytes += size
-	return nil
 }

@@ -209,7 +209,7 @@ var bugs = []bug{
 		{"images/gate.go", `content.Manifest == ""`, `content.Tag == ""`},
 	}},
 	{"backup-hides-a-missing-layer", []edit{
-		{"api/backup/backup.go", "if needed {", "if needed && false {"},
+		{"api/backup/contents.go", "if needed {", "if needed && false {"},
 	}},
 	{"sweep-ignores-trashed-parents", []edit{
 		{
@@ -263,7 +263,7 @@ var bugs = []bug{
 		},
 	}},
 	{"incremental-backup-omits-reused-blobs", []edit{
-		{"api/backup/backup.go", "\tstatus.listed = true\n", "\tstatus.stored = true\n"},
+		{"api/backup/contents.go", "\tstatus.listed = true\n", "\tstatus.stored = true\n"},
 	}},
 	{"checksum-is-not-verified", []edit{
 		{
