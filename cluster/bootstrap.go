@@ -12,11 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"golang.org/x/sync/errgroup"
 
-	"pier/cluster/gossip"
 	"pier/cluster/health"
 	"pier/cluster/raftnet"
 	"pier/internal/model"
@@ -414,60 +412,4 @@ func (b *bootstrap) joinThrough(ctx context.Context, member greeting) error {
 	}
 
 	return nil
-}
-
-// joinGossip keeps this node connected to the gossip pool until ctx is canceled. While no live peer is known,
-// joinGossip contacts all known addresses. Otherwise it retries the seemingly dead members every few seconds, so that
-// the two sides of a network partition find each other again.
-func (b *bootstrap) joinGossip(ctx context.Context) error {
-	var lastRetry time.Time
-	wait.Every(ctx, contactInterval, func() {
-		if !isClosed(b.unique) {
-			return // This node may be a clone, which must not announce its own address under the original's ID.
-		}
-		if b.node.identity.isRemoved() || len(b.node.raft.Servers()) < 2 {
-			return
-		}
-
-		switch {
-		case b.node.gossip.Alone():
-			b.node.gossip.Join(b.seeds())
-		case time.Since(lastRetry) > deadMemberInterval:
-			lastRetry = time.Now()
-			b.contactDeadMembers()
-		}
-	})
-
-	return nil
-}
-
-// contactDeadMembers tries to exchange gossip with each member that isn't known to be alive.
-func (b *bootstrap) contactDeadMembers() {
-	for _, server := range b.node.raft.Servers() {
-		id := model.NodeID(server.ID)
-		hint, _ := b.node.gossip.Hint(id)
-		if id != b.node.id && hint.State != gossip.Alive {
-			b.node.gossip.Join([]string{string(server.Address)})
-		}
-	}
-}
-
-// assignClusterID gives the cluster a random ID if it doesn't have one yet.
-func (r *reconciler) assignClusterID(ctx context.Context) {
-	lacksID := func() bool {
-		id, err := r.node.records.ClusterID()
-		return err == nil && id == ""
-	}
-	if !lacksID() {
-		return
-	}
-
-	// Check again with the latest state. A new leader may not have applied the ID that its predecessor chose.
-	if err := r.reads.readIndex(ctx); err != nil || !lacksID() {
-		return
-	}
-
-	if err := r.node.records.SetClusterID(ctx, uuid.NewString()); err != nil {
-		r.node.cfg.Logger.Debug("the cluster has no ID yet", "err", err)
-	}
 }

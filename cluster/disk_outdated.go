@@ -3,18 +3,12 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft"
-
-	"pier/cluster/raftlog"
 	"pier/cluster/raftnet"
 	"pier/internal/model"
-	"pier/internal/peerrpc"
-	"pier/internal/wait"
 )
 
 // Raft assumes that a node never loses a vote or a log entry that it has acknowledged. A disk that may have lost some
@@ -42,15 +36,6 @@ const (
 	faultRolledBack = "its databases are older than its own record of them"
 	faultForgotBoot = "its disk is older than its last start"
 )
-
-// bootTimeout is how long a starting node waits for its peers to respond when it announces its boot.
-const bootTimeout = time.Second
-
-// bootReply is a node's response when a peer announces its boot.
-type bootReply struct {
-	raftnet.Position
-	Voters []model.NodeID // the voters in the responding node's Raft configuration
-}
 
 // voteKeeper keeps this node out of elections until it is sure that lost votes or log entries can do no harm.
 type voteKeeper struct {
@@ -144,19 +129,6 @@ func (v *voteKeeper) finishCatchingUp(term uint64) bool {
 	return v.enableVoting(raftnet.Position{Term: term}, false)
 }
 
-// hasAppliedBoot reports whether this node's own state has the record of its current start, and therefore all earlier
-// entries. That the cluster has committed the record doesn't prove that this node receives the log.
-func (n *node) hasAppliedBoot() bool { return n.recordOf(n.id).Nonce == n.identity.get().Boot.Nonce }
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // confirmBoot asks the voters whether they know of a start of this node that its disk has forgotten, and returns the
 // position from which this node may vote. A majority must respond, counting this node. If the disk is outdated, all
 // voters must respond.
@@ -177,18 +149,6 @@ func (v *voteKeeper) confirmBoot(ctx context.Context, own identity) (raftnet.Pos
 
 	_, err := v.announceBoot(ctx, others, required)
 	return from, err
-}
-
-// votersOf returns the IDs of the voters in a Raft configuration.
-func votersOf(servers []raft.Server) []model.NodeID {
-	var voters []model.NodeID
-	for _, server := range servers {
-		if server.Suffrage == raft.Voter {
-			voters = append(voters, model.NodeID(server.ID))
-		}
-	}
-
-	return voters
 }
 
 // askAllVoters asks the pending voters for their positions, and advances newest to the highest term and the most recent
@@ -221,160 +181,6 @@ func (v *voteKeeper) askAllVoters(ctx context.Context, pending []model.NodeID, n
 	}
 
 	return nil
-}
-
-// announceBoot tells other nodes that this node has started, and returns ErrNoQuorum if fewer than the required number
-// confirm the start. It waits up to bootTimeout for every node to respond, because any single node may know that this
-// disk is outdated.
-func (v *voteKeeper) announceBoot(ctx context.Context, others []model.NodeID, required int) ([]bootReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, bootTimeout)
-	defer cancel()
-
-	replies := make([]bootReply, len(others))
-	errs := make([]error, len(others))
-	peerrpc.Each(others, func(i int, id model.NodeID) {
-		errs[i] = v.node.peers.call(ctx, id, "boot", v.node.identity.boots(v.node.advertise), &replies[i])
-	})
-
-	confirmations := 0
-	for _, err := range errs {
-		if errors.Is(err, ErrOutdatedDisk) || errors.Is(err, ErrCopied) {
-			return nil, err
-		}
-		if err == nil {
-			confirmations++
-		}
-	}
-
-	if confirmations < required {
-		return nil, fmt.Errorf("%w: %w", ErrNoQuorum, errors.Join(errs...))
-	}
-
-	return replies, nil
-}
-
-// serveBoot durably stores the boot that a peer announces, and responds with this node's position. It returns
-// ErrOutdatedDisk if the peer's disk is outdated and the peer doesn't know that yet.
-func (v *voteKeeper) serveBoot(ctx context.Context, from model.NodeID, boots bootHistory) (bootReply, error) {
-	records, err := v.node.records.Nodes()
-	if err != nil {
-		return bootReply{}, err
-	}
-
-	lastKnown := v.node.identity.get().Seen[from]
-	for _, record := range records {
-		if record.ID == from && record.Epoch > lastKnown.Epoch {
-			lastKnown = boot{Epoch: record.Epoch, Nonce: record.Nonce}
-		}
-	}
-	if !boots.includes(lastKnown) {
-		return bootReply{}, ErrOutdatedDisk
-	}
-
-	// The caller gives up after bootTimeout, so this check has to finish well before that.
-	if err := v.node.checkCopied(ctx, from, boots, bootTimeout/2); err != nil {
-		return bootReply{}, err
-	}
-
-	if boots.boot != lastKnown {
-		err := v.node.identity.update(func(own *identity) { own.Seen[from] = boots.boot })
-		if err != nil {
-			return bootReply{}, err
-		}
-	}
-
-	position, err := v.node.raft.LastPosition()
-	return bootReply{Position: position, Voters: votersOf(v.node.raft.Servers())}, err
-}
-
-// recordBoot records this start of the node in the replicated state, and retries until it succeeds. Success also proves
-// that this node can commit commands, and therefore accept pushes.
-func (v *voteKeeper) recordBoot(ctx context.Context) error {
-	for {
-		current := v.node.identity.get().Boot
-		err := v.node.records.Boot(ctx, model.Node{
-			ID:       v.node.id,
-			Name:     v.node.cfg.Name,
-			API:      v.node.cfg.API,
-			Cluster:  v.node.advertise,
-			Version:  v.node.cfg.Version,
-			Epoch:    current.Epoch,
-			Nonce:    current.Nonce,
-			Zone:     v.node.cfg.Zone,
-			Capacity: v.node.cfg.Capacity,
-			NonVoter: v.node.cfg.NonVoter,
-		})
-
-		switch {
-		case err == nil:
-			close(v.booted)
-			v.changed.Notify()
-			return nil
-		case errors.Is(err, ErrNewCluster):
-			return err
-		case errors.Is(err, ErrOutdatedDisk):
-			v.skipUsedEpochs()
-		}
-
-		if ctx.Err() == nil {
-			v.node.cfg.Logger.Debug("the cluster has not recorded this node's start yet", "err", err)
-		}
-		if err := wait.Sleep(ctx, retryInterval); err != nil {
-			return err
-		}
-	}
-}
-
-// skipUsedEpochs raises the epoch of this boot above the one in this node's record, and marks the disk as outdated.
-func (v *voteKeeper) skipUsedEpochs() {
-	recorded := v.node.recordOf(v.node.id).Epoch
-	err := v.node.identity.update(func(id *identity) { id.Boot.Epoch = max(id.Boot.Epoch, recorded+1) })
-	if err != nil {
-		return
-	}
-
-	if !v.node.recoveredAlone(v.node.identity.get()) {
-		v.setOutdated()
-	}
-}
-
-// Epoch returns the sequence number of this node's current start, which is part of every command ID.
-//
-// Epoch waits until the start is recorded in the replicated state. Before that, a node with an outdated disk could
-// reuse an epoch, and a new command would be mistaken for a duplicate of an old one. After ten seconds, Epoch gives up
-// with ErrNoQuorum or a *model.UnavailableError. It returns ErrNotMember if this node was removed.
-func (c *Cluster) Epoch(ctx context.Context) (uint64, error) {
-	return c.voteKeeper.epoch(ctx)
-}
-
-func (v *voteKeeper) epoch(ctx context.Context) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
-	defer cancel()
-
-	for !isClosed(v.booted) {
-		leaderChanged := v.node.raft.LeaderChange.Wait()
-		if err := v.node.state.Halted(); err != nil {
-			return 0, err
-		}
-		if v.node.identity.isRemoved() {
-			return 0, ErrNotMember
-		}
-
-		select {
-		case <-v.booted:
-		case <-leaderChanged:
-		case <-ctx.Done():
-			if v.node.Alone() {
-				return 0, v.node.aloneError()
-			}
-			return 0, &model.UnavailableError{
-				Reason:     "the cluster has not recorded this node's start yet",
-				RetryAfter: 2 * v.node.cfg.RaftTimeout,
-			}
-		}
-	}
-
-	return v.node.identity.get().Boot.Epoch, nil
 }
 
 // enableVoting lets this node vote in elections after the given position. outdated is what the caller assumed about the
@@ -414,147 +220,6 @@ func (v *voteKeeper) setOutdated() {
 	v.node.cfg.Logger.Warn("this node does not vote until all other voters have answered",
 		"err", errors.Join(ErrOutdatedDisk, saveErr))
 	v.changed.Notify()
-}
-
-const (
-	// contactInterval is how often the background loops check whether they need to contact other members.
-	contactInterval = 500 * time.Millisecond
-	// deadMemberInterval is how often a node tries to exchange gossip with members that appear to be dead.
-	deadMemberInterval = 5 * time.Second
-)
-
-// announce tells every member that this node has started, and sends the node's new address if it has moved. announce
-// runs until ctx is canceled. Voting doesn't require all members to know about the start, but each member that does can
-// later detect an old copy of this node's disk.
-func (v *voteKeeper) announce(ctx context.Context) error {
-	informed := make(map[model.NodeID]bool)
-	progress := progressRecorder{node: v.node}
-
-	wait.Every(ctx, contactInterval, func() {
-		if v.node.identity.isRemoved() {
-			return
-		}
-
-		progress.recordIfDue()
-
-		_, hasLeader := v.node.Leader()
-		self, isMember := v.node.raft.Server(v.node.id)
-		moved := isMember && string(self.Address) != v.node.advertise
-
-		for _, server := range v.node.raft.Servers() {
-			id := model.NodeID(server.ID)
-			needsContact := !informed[id] || !hasLeader || moved
-			if id != v.node.id && needsContact {
-				informed[id] = v.contact(ctx, id, moved)
-			}
-		}
-	})
-
-	return nil
-}
-
-// contact tells one member about this boot and, if moved is true, about this node's new address. It reports whether
-// the member has confirmed the boot.
-func (v *voteKeeper) contact(ctx context.Context, id model.NodeID, moved bool) bool {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-
-	err := v.node.peers.call(ctx, id, "boot", v.node.identity.boots(v.node.advertise), nil)
-	if errors.Is(err, ErrOutdatedDisk) {
-		// The member knows of a boot that this disk has forgotten, but was unreachable when this node started voting.
-		v.setOutdated()
-	}
-	if err != nil {
-		return false
-	}
-
-	if moved {
-		if err := v.node.peers.call(ctx, id, "join", v.node.memberInfo(), nil); err != nil {
-			v.node.cfg.Logger.Debug("the cluster doesn't know this node's new address yet", "peer", id, "err", err)
-		}
-	}
-
-	return true
-}
-
-// includes reports whether the history accounts for a boot that another node knows about. That is trivially true if
-// no boot is known, or if the history's owner already treats its disk as outdated.
-func (h bootHistory) includes(known boot) bool {
-	if h.OutdatedDisk || known == (boot{}) {
-		return true
-	}
-
-	isFormer := known.Epoch < h.Epoch && slices.Contains(h.Former, known.Nonce)
-	return known == h.boot || isFormer
-}
-
-// checkLog examines the Raft log at startup, and records its fileID in id. If the log was replaced by a different file
-// or has lost entries, the disk is outdated, and fault gives the reason. checkLog returns an error if the node can't
-// start at all, such as ErrStateLost if there is a gap between the state and the log.
-func (n *node) checkLog(id *identity, path string) (fault string, err error) {
-	file, err := fileID(path)
-	if err != nil {
-		return "", fmt.Errorf("read the inode of the raft log: %w", err)
-	}
-
-	start, end, err := n.raft.Log.Span()
-	if err != nil {
-		return "", err
-	}
-
-	// Raft panics at a gap after its snapshot (hashicorp/raft v1.7.3, NewRaft). A state that has lost its configuration
-	// is no snapshot, although it still has an applied index.
-	applied, _ := n.raft.Durable()
-	lostBoth := id.wasMember() && applied == 0 && end == 0
-	if applied < start || lostBoth {
-		return "", ErrStateLost
-	}
-
-	damage := n.raft.Log.Damage()
-	if damage != nil {
-		n.cfg.Logger.Warn("the raft log has lost its last changes; check the disk", "err", damage)
-	}
-	if n.raft.Log.Torn() {
-		n.cfg.Logger.Warn("dropped the last record of the raft log, which a power cut has probably torn; "+
-			"if there was no power cut, check the disk", "file", path+raftlog.JournalSuffix)
-	}
-
-	if n.cfg.StateRepaired {
-		if err := n.raft.Log.AdoptState(); err != nil {
-			return "", err
-		}
-	}
-
-	complete, err := n.raft.Log.CheckComplete()
-	if err != nil {
-		return "", err
-	}
-
-	firstStart := id.Log == ""
-	logReplaced := !firstStart && !sameFile(id.Log, file)
-	id.Log = file
-
-	switch {
-	case id.copied || logReplaced:
-		return faultCopied, nil
-	case firstStart:
-		return "", nil
-	case damage != nil:
-		return faultDamaged, nil
-	case !complete:
-		return faultIncomplete, nil
-	case n.isRolledBack(*id):
-		return faultRolledBack, nil
-	default:
-		return "", nil
-	}
-}
-
-// recoveredAlone reports whether this node was recovered and is still the only member. Such a node stays in
-// phaseRecovered even if its disk is outdated: it has no other voter to ask, and must keep checking for a second
-// cluster at every start.
-func (n *node) recoveredAlone(id identity) bool {
-	return id.Phase == phaseRecovered && len(n.raft.Servers()) == 1
 }
 
 // NotVoting explains to the operator why this node currently takes no part in elections. It returns "" if the node is

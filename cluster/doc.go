@@ -14,7 +14,8 @@
 //   - leaseKeeper (lease.go) renews the node's right to answer clients from its own state.
 //   - leaseHolders (lease_revocation.go) makes a revocation wait for the leases of the other nodes.
 //   - bootstrap (bootstrap.go) forms a cluster or joins one.
-//   - voteKeeper (disk_outdated.go) decides when a restarted node may vote again.
+//   - voteKeeper (disk_outdated.go) decides when a restarted node may vote again. It also announces the node's start
+//     (boot_announce.go), and records it in the state (boot_record.go).
 //   - membership (membership.go) carries out administrative commands, such as drain and remove.
 //   - reconciler (reconcile.go) runs on the leader, and promotes, demotes and retires members.
 //   - prober (peer_probes.go) measures how the other nodes respond.

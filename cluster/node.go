@@ -366,3 +366,24 @@ func (l *onceLogger) info(message string, peer model.NodeID, err error) {
 	}
 	logger.Info(message, "err", err)
 }
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// votersOf returns the IDs of the voters in a Raft configuration.
+func votersOf(servers []raft.Server) []model.NodeID {
+	var voters []model.NodeID
+	for _, server := range servers {
+		if server.Suffrage == raft.Voter {
+			voters = append(voters, model.NodeID(server.ID))
+		}
+	}
+
+	return voters
+}

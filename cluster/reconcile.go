@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/gossip"
@@ -247,4 +248,24 @@ func (r *reconciler) track(id model.NodeID, alive bool) (aliveFor, deadFor time.
 		return now.Sub(since.time), 0
 	}
 	return 0, now.Sub(since.time)
+}
+
+// assignClusterID gives the cluster a random ID if it doesn't have one yet.
+func (r *reconciler) assignClusterID(ctx context.Context) {
+	lacksID := func() bool {
+		id, err := r.node.records.ClusterID()
+		return err == nil && id == ""
+	}
+	if !lacksID() {
+		return
+	}
+
+	// Check again with the latest state. A new leader may not have applied the ID that its predecessor chose.
+	if err := r.reads.readIndex(ctx); err != nil || !lacksID() {
+		return
+	}
+
+	if err := r.node.records.SetClusterID(ctx, uuid.NewString()); err != nil {
+		r.node.cfg.Logger.Debug("the cluster has no ID yet", "err", err)
+	}
 }

@@ -82,7 +82,7 @@
 //
 // # Workarounds in package cluster
 //
-//   - disk_outdated.go: NewRaft panics at a gap between the snapshot and the log. Needed until it returns an error. See
+//   - disk_log_check.go: NewRaft panics at a gap between the snapshot and the log. Needed until it returns an error. See
 //     TestRaftStillPanicsIfItsLogFails.
 //   - leader_handover.go: Raft keeps a leader that can't write to its disk. Needed until issue 503 is fixed. See
 //     TestLeaderWithHungDiskIsReplacedAndThenExits.

@@ -176,7 +176,7 @@ var bugs = []bug{
 		{"blobsync/placement/quorum.go", "if l.hasThreeZones() {", "if false {"},
 	}},
 	{"old-databases-vote", []edit{
-		{"cluster/disk_outdated.go", "case n.isRolledBack(*id):", "case false:"},
+		{"cluster/disk_log_check.go", "case n.isRolledBack(*id):", "case false:"},
 	}},
 	{"pusher-is-promised-a-deleted-image", []edit{
 		{"images/manifests_confirm.go", "if fate == fsm.FateRemoved {", "if false {"},
