@@ -74,13 +74,17 @@ type snapshotRun struct {
 // target has no retries.
 func (s Snapshots) target(folder *s3.Folder, encryptTo []string) (*Target, error) {
 	cluster, stateErr := s.State.Setting(fsm.SettingClusterID)
-	lock := uuid.NewSHA1(uuid.Nil, []byte(cluster+dayOf(time.Now().UTC())))
-	backend := &bucket{Folder: folder, lockName: lock.String()}
+	backend := &bucket{Folder: folder, lockName: snapshotLockName(cluster, time.Now())}
 
 	ageKeys, err := Options{EncryptTo: encryptTo}.parseKeys()
 	t := &Target{files: backend, bucket: backend, keys: ageKeys, concurrency: defaultConcurrency, name: folder.String()}
 	t.checkLeader = s.checkLeader
 	return t, cmp.Or(stateErr, err)
+}
+
+// snapshotLockName returns the name of the lock that a cluster uses on a given day. All releases must agree on it.
+func snapshotLockName(cluster string, now time.Time) string {
+	return uuid.NewSHA1(uuid.Nil, []byte(cluster+dayOf(now.UTC()))).String()
 }
 
 // Check returns an error if the recipients are invalid, or differ from those of the folder's snapshots.

@@ -22,6 +22,15 @@ func TestLastCompleteSnapshotNeverExpires(t *testing.T) {
 	}
 }
 
+func TestSnapshotLockKeepsItsName(t *testing.T) {
+	const want = "9f1d2a65-e37a-5b17-ae56-4a5ebcf09dda"
+
+	evening := time.Date(2027, time.January, 8, 23, 0, 0, 0, time.FixedZone("west", -2*60*60))
+	if got := snapshotLockName("production", evening); got != want {
+		t.Errorf("the name of the lock = %s, want %s", got, want)
+	}
+}
+
 func TestSnapshotMACKeepsItsFormat(t *testing.T) {
 	const want = "daca704b84ff22625411ddd4194a480b2377ddcf801b241a02a6b85096912209"
 
