@@ -11,8 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"pier/internal/boltfile"
 	"pier/internal/disk"
@@ -146,7 +145,7 @@ func (id *identity) chooseID(hasEntries bool) {
 	startedBefore := id.Boot.Epoch > 0
 
 	if id.ID == "" || (uncommitted && startedBefore) {
-		*id = identity{ID: model.NodeID(uuid.NewString()), Phase: id.Phase, Peers: id.Peers}
+		*id = identity{ID: model.NodeID(uuid.New().String()), Phase: id.Phase, Peers: id.Peers}
 	}
 }
 
@@ -158,7 +157,7 @@ func (id *identity) nextBoot() {
 		id.FormerBoots = slices.Clone(id.FormerBoots[excess:])
 	}
 
-	id.Boot = boot{Epoch: id.Boot.Epoch + 1, Nonce: uuid.NewString()}
+	id.Boot = boot{Epoch: id.Boot.Epoch + 1, Nonce: uuid.New().String()}
 }
 
 // isPlausible reports whether a decoded identity is one that a node could have written.

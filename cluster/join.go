@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/health"
@@ -67,7 +67,7 @@ func Join(ctx context.Context, cfg JoinConfig) (Joined, error) {
 
 	old, _ := loadIdentity(cfg.DataDir) // A damaged identity doesn't matter, because it is about to be replaced.
 	next := old.successor(eventReset)
-	next.ID = model.NodeID(uuid.NewString())
+	next.ID = model.NodeID(uuid.New().String())
 	next.Peers = reply.Peers
 
 	if err := stage(cfg.DataDir, stagedJoin{Identity: next, Secrets: reply.Secrets}); err != nil {

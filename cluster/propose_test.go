@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/transport"
@@ -154,7 +154,7 @@ func TestRepeatedCommandAppliesOnce(t *testing.T) {
 		h := newTestCluster(t)
 		m := h.newNode(nil)
 		startAll(m)
-		data, err := json.Marshal(command{ID: uuid.NewString(), Op: "add", Key: "a", Value: "x"})
+		data, err := json.Marshal(command{ID: uuid.New().String(), Op: "add", Key: "a", Value: "x"})
 		if err != nil {
 			t.Fatal(err)
 		}

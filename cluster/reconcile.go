@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/gossip"
@@ -265,7 +265,7 @@ func (r *reconciler) assignClusterID(ctx context.Context) {
 		return
 	}
 
-	if err := r.node.records.SetClusterID(ctx, uuid.NewString()); err != nil {
+	if err := r.node.records.SetClusterID(ctx, uuid.New().String()); err != nil {
 		r.node.cfg.Logger.Debug("the cluster has no ID yet", "err", err)
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
 	"pier/cluster/raftlog"
@@ -183,7 +183,7 @@ func Recover(dir string, state DetachedState) error {
 	// Keep the node from starting until the recovery is complete. With its old identity and the new state, it would tell
 	// the other members that they had been removed.
 	next := old.successor(eventLeft)
-	next.ID = model.NodeID(uuid.NewString())
+	next.ID = model.NodeID(uuid.New().String())
 	if err := writeIdentity(dir, next); err != nil {
 		return err
 	}

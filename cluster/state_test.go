@@ -12,8 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 
@@ -295,7 +295,7 @@ func (s *mapState) Create(
 		state: s,
 		meta: raft.SnapshotMeta{
 			Version:            v,
-			ID:                 uuid.NewString(),
+			ID:                 uuid.New().String(),
 			Index:              index,
 			Term:               term,
 			Configuration:      c,
@@ -335,7 +335,7 @@ func (r *mapRecords) do(ctx context.Context, c command) error {
 
 // propose proposes a command with a new ID, and decodes the answer.
 func propose(ctx context.Context, to *Cluster, c command) (string, error) {
-	c.ID = uuid.NewString()
+	c.ID = uuid.New().String()
 	data, err := json.Marshal(c)
 	if err != nil {
 		return "", err

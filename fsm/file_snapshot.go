@@ -12,8 +12,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	bolt "go.etcd.io/bbolt"
 
@@ -64,7 +64,7 @@ func (s snapshots) Create(
 ) (raft.SnapshotSink, error) {
 	meta := raft.SnapshotMeta{
 		Version:            version,
-		ID:                 uuid.NewString(),
+		ID:                 uuid.New().String(),
 		Index:              index,
 		Term:               term,
 		Configuration:      cfg,
@@ -134,7 +134,7 @@ func (a *applier) openOwn(checksum Checksum) (*raft.SnapshotMeta, io.ReadCloser,
 		return nil, nil, err
 	}
 
-	path := a.cfg.Path + sentSuffix + uuid.NewString()
+	path := a.cfg.Path + sentSuffix + uuid.New().String()
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, nil, fmt.Errorf("copy the state for a follower: %w", err)
@@ -340,7 +340,8 @@ func removeLeftovers(statePath string) error {
 	entries, err := os.ReadDir(dir)
 	for _, entry := range entries {
 		id, hasSentPrefix := strings.CutPrefix(entry.Name(), stateName+sentSuffix)
-		isOutgoing := hasSentPrefix && uuid.Validate(id) == nil
+		_, uuidErr := uuid.Parse(id)
+		isOutgoing := hasSentPrefix && uuidErr == nil
 		isIncoming := entry.Name() == stateName+nextSuffix
 		isCompacting := entry.Name() == stateName+compactingSuffix
 

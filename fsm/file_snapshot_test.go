@@ -9,13 +9,13 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"uuid"
 
-	"pier/test/kit/stranger"
-
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
+
+	"pier/test/kit/stranger"
 )
 
 func TestInstalledSnapshotReplacesTheState(t *testing.T) {
@@ -251,7 +251,7 @@ func TestCrashLeftoversAreRemoved(t *testing.T) {
 	left, err := os.ReadFile(path)
 	if err := errors.Join(err, s.Close(), os.WriteFile(path, left, 0o600),
 		os.WriteFile(path+nextSuffix, data[:100], 0o600),
-		os.WriteFile(path+sentSuffix+uuid.NewString(), data, 0o600)); err != nil {
+		os.WriteFile(path+sentSuffix+uuid.New().String(), data, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 

@@ -4,8 +4,7 @@ import (
 	"context"
 	"sync"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"pier/api/client"
 	"pier/internal/wait"
@@ -23,7 +22,7 @@ const (
 
 // hold keeps the cluster's garbage collection from removing images, and renews that request until release is called.
 func hold(ctx context.Context, from *client.Client) (release func(), err error) {
-	request := client.HoldRequest{Backup: uuid.NewString(), Hours: holdHours}
+	request := client.HoldRequest{Backup: uuid.New().String(), Hours: holdHours}
 	if err := client.HoldImages.Run(ctx, from, request); err != nil {
 		return nil, err
 	}

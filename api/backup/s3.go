@@ -12,8 +12,7 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"pier/internal/disk"
 	"pier/internal/s3"
@@ -160,7 +159,8 @@ func (b *bucket) claim(ctx context.Context) error {
 // isOwnFile reports whether only Pier would give a file this name.
 func isOwnFile(name string) bool {
 	folder, file := path.Split(name)
-	isLock := folder == locksFolder+"/" && uuid.Validate(file) == nil
+	_, uuidErr := uuid.Parse(file)
+	isLock := folder == locksFolder+"/" && uuidErr == nil
 	isOfBackup := strings.HasPrefix(folder, "points/") && slices.Contains(pointFiles, file)
 
 	return isLock || isOfBackup || name == string(disk.BackupMark)
@@ -227,7 +227,7 @@ func (b *bucket) createLockFile(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	name := path.Join(locksFolder, cmp.Or(b.lockName, uuid.NewString()))
+	name := path.Join(locksFolder, cmp.Or(b.lockName, uuid.New().String()))
 	return name, b.touch(ctx, name)
 }
 

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"crypto/sha1"
 	"errors"
 	"fmt"
 	"io"
@@ -10,8 +11,8 @@ import (
 	"os"
 	"slices"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
@@ -82,9 +83,16 @@ func (s Snapshots) target(folder *s3.Folder, encryptTo []string) (*Target, error
 	return t, cmp.Or(stateErr, err)
 }
 
-// snapshotLockName returns the name of the lock that a cluster uses on a given day. All releases must agree on it.
+// snapshotLockName returns the name of the lock that a cluster uses on a given day. All releases must agree on it. It
+// is a UUID of version 5 in the nil namespace (RFC 9562, section 5.5), which package uuid can't generate.
 func snapshotLockName(cluster string, now time.Time) string {
-	return uuid.NewSHA1(uuid.Nil, []byte(cluster+dayOf(now.UTC()))).String()
+	namespace := uuid.Nil()
+	hash := sha1.Sum(append(namespace[:], cluster+dayOf(now.UTC())...))
+
+	name := uuid.UUID(hash[:])
+	name[6] = name[6]&0x0f | 0x50 // the version
+	name[8] = name[8]&0x3f | 0x80 // the variant
+	return name.String()
 }
 
 // Check returns an error if the recipients are invalid, or differ from those of the folder's snapshots.

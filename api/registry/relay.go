@@ -12,8 +12,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"pier/api/access/httpguard"
 	"pier/api/request"
@@ -78,8 +77,8 @@ func (h *base) relay(
 ) (bodyConsumed bool, err error) {
 	ctx := r.Context()
 	if !h.isMember(ctx, s, rt.owner) {
-		if isMadeUp := uuid.Validate(rt.upload) != nil; isMadeUp {
-			return false, blobsync.ErrUploadUnknown
+		if _, err := uuid.Parse(rt.upload); err != nil {
+			return false, blobsync.ErrUploadUnknown // No node has issued this ID.
 		}
 		return false, images.ErrUploadLost
 	}

@@ -15,8 +15,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/disk"
@@ -99,7 +99,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 
 	alg = cmp.Or(alg, digest.SHA256)
 	u := &Upload{
-		name:      uploadName(label, us.idPrefix+uuid.NewString()[len(us.idPrefix):]),
+		name:      uploadName(label, us.idPrefix+uuid.New().String()[len(us.idPrefix):]),
 		label:     label,
 		hashes:    hashers{alg: newHasher(alg)},
 		algorithm: alg,
@@ -117,7 +117,7 @@ func (us *Uploads) New(label string, alg digest.Algorithm) (*Upload, error) {
 
 // load registers the uploads that were in progress before a restart, and removes hash states whose upload is gone.
 func (us *Uploads) load() error {
-	us.idPrefix, _, _ = strings.Cut(uuid.NewString(), "-")
+	us.idPrefix, _, _ = strings.Cut(uuid.New().String(), "-")
 
 	entries, listErr := os.ReadDir(us.s.path("uploads"))
 
@@ -180,7 +180,8 @@ func (us *Uploads) Find(label, id string) (*Upload, error) {
 // PredatesRestart reports whether an upload with this ID would have begun before the store was opened. A restart
 // forgets the committed uploads, even if their clients never got a response, and a power failure can lose open ones.
 func (us *Uploads) PredatesRestart(id string) bool {
-	return uuid.Validate(id) == nil && !strings.HasPrefix(id, us.idPrefix)
+	_, err := uuid.Parse(id)
+	return err == nil && !strings.HasPrefix(id, us.idPrefix)
 }
 
 // Bytes returns the total size of the uploads in progress whose label satisfies match. It leaves out uploads that have

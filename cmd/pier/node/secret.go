@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"pier/api/access/auth"
 	"pier/cluster/records"
@@ -121,7 +120,7 @@ func copySecretFile(cfg config.Config) error {
 // createSecretFile writes secrets to path, unless that file already exists. Nodes that share a volume may start at the
 // same time, and must all use the secret that was written first.
 func createSecretFile(path string, secrets transport.Secrets) error {
-	tempPath := path + "." + uuid.NewString()
+	tempPath := path + "." + uuid.New().String()
 	defer func() { _ = os.Remove(tempPath) }()
 
 	if err := transport.SaveSecrets(tempPath, secrets); err != nil {

@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
@@ -84,7 +84,7 @@ type ceph struct {
 // startCeph starts a gateway with an empty bucket, and puts its credentials, region and CA into the environment.
 func startCeph(t testing.TB) *ceph {
 	c := &ceph{t: t, dir: t.TempDir(), httpAddress: ports.Address(t), httpsAddress: ports.Address(t)}
-	id := uuid.NewString()
+	id := uuid.New().String()
 	monitor := "[v2:" + ports.Address(t) + "]"
 
 	c.writeCertificates()
