@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -78,6 +79,34 @@ func TestVerifyReturnsTheCallerAndScopesOfAToken(t *testing.T) {
 		if _, ok := NewPermissions(true, []Principal{p}, nil).Renew(alice, now); ok {
 			t.Errorf("Renew accepted a caller whose account is %s, want a refusal", what)
 		}
+	}
+}
+
+// Nodes of two releases run together during an upgrade, and each must accept the other's tokens. Signatures are
+// deterministic, so this release must issue the very text that 1.0.0-rc.1 has issued.
+func TestTokensKeepTheirFormat(t *testing.T) {
+	const released = "eyJhbGciOiJFZERTQSIsImtpZCI6Ik5IVVBtTDFaX1B5VWJhUmEifQ." +
+		"eyJpc3MiOiJwaWVyIiwic3ViIjoiYWxpY2UiLCJhdWQiOlsicGllciJdLCJleHAiOjE4MDAwMDAwNjAsIm5iZiI6MTgwMDAwMDAwMCwia2lu" +
+		"ZCI6InVzZXIiLCJncm91cHMiOlsiclx1MDAyNmQiXSwiZ2VuIjo0NjExNjg2MDE4NDI3Mzg3OTA1LCJwcm92aWRlciI6ImNvcnAiLCJwZ2Vu" +
+		"IjoyLCJ4aWQiOiJ4IiwieG5hbWUiOiJBbGljZSIsInBhdCI6InAiLCJybyI6dHJ1ZSwiY2VydCI6dHJ1ZSwidXNlIjoiYWNjZXNzIiwiYWNj" +
+		"ZXNzIjpbeyJ0eXBlIjoicmVwb3NpdG9yeSIsIm5hbWUiOiJ0ZWFtL2FwcCIsImFjdGlvbnMiOlsicHVsbCJdfV19.GYAwQC2rb67ND1D3CAa" +
+		"TJOPX0_MsazUe2-s6BQEEMzOEKRsfoTeZgagT2TMQW0RapWIMLAo-aCxNdnlS98i7AQ"
+
+	now := time.Unix(1_800_000_000, 0)
+	scopes := []Scope{{"repository", "team/app", []string{"pull"}}}
+	alice := Caller{
+		Kind: KindUser, Name: "alice", Groups: []string{"r&d"}, Generation: 1<<62 + 1, Provider: "corp",
+		ProviderGeneration: 2, ExternalID: "x", ExternalName: "Alice", PersonalToken: "p", ReadOnly: true, Certificate: true,
+	}
+
+	token, err := keys(t, 1).Issue(UseAccess, alice, scopes, now, time.Minute)
+	if err != nil || token.Text != released {
+		t.Errorf("Issue = %s, %v, want %s", token.Text, err, released)
+	}
+
+	alice.Scope = tokenScopeOf(scopes)
+	if got, err := keys(t, 1).Verify(UseAccess, released, now); err != nil || !reflect.DeepEqual(got, alice) {
+		t.Errorf("Verify of the released token = %+v, %v, want %+v", got, err, alice)
 	}
 }
 
