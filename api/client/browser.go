@@ -141,6 +141,12 @@ type tokenClaims struct {
 	} `json:"access"`
 }
 
+// SubjectOf returns the subject of a JWT without verifying its signature, or "" if the token is no JWT.
+func SubjectOf(token string) string {
+	claims, _ := readClaims(token)
+	return claims.Subject
+}
+
 // readClaims decodes a token without verifying its signature.
 func readClaims(token string) (claims tokenClaims, ok bool) {
 	// A JWT consists of a header, a payload and a signature.

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
 	"github.com/oauth2-proxy/mockoidc"
 
 	"pier/test/kit/oidc"
@@ -50,7 +49,7 @@ func TestSSHLoginUsesDeviceFlow(t *testing.T) {
 	t.Setenv("SSH_CONNECTION", "192.0.2.1 1 192.0.2.2 22")
 
 	tokenFor := func(audience string) string {
-		token := provider.Token(time.Now(), jwt.MapClaims{"aud": audience, "preferred_username": "carol"})
+		token := provider.Token(time.Now(), map[string]any{"aud": audience, "preferred_username": "carol"})
 		return fmt.Sprintf(`{"access_token":"a","id_token":%q}`, token)
 	}
 	offerDeviceFlow(t, provider,

@@ -4,12 +4,14 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/base64"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
+	"github.com/go-jose/go-jose/v4"
 
 	"pier/internal/cache"
 )
@@ -85,9 +87,14 @@ func NewKeys(seeds [][]byte) (*Keys, error) {
 	return k, nil
 }
 
-// claims is the payload of a token. Its Subject is the caller's name, and is empty for an anonymous caller.
+// claims is the payload of a token. Its Subject is the caller's name, and is empty for an anonymous caller. Expiry and
+// NotBefore are Unix times in seconds.
 type claims struct {
-	jwt.RegisteredClaims
+	Issuer    string   `json:"iss"`
+	Subject   string   `json:"sub,omitempty"`
+	Audience  []string `json:"aud"`
+	Expiry    int64    `json:"exp"`
+	NotBefore int64    `json:"nbf"`
 	Caller
 	Use    Use     `json:"use"`
 	Access []Scope `json:"access,omitempty"`
@@ -118,22 +125,16 @@ func (k *Keys) Issue(use Use, caller Caller, scopes []Scope, now time.Time, ttl 
 	}
 	caller.Groups = boundGroups(caller.Groups)
 
-	token := jwt.NewWithClaims(jwt.SigningMethodEdDSA, &claims{
-		RegisteredClaims: jwt.RegisteredClaims{
-			Issuer:    Service,
-			Subject:   caller.Name,
-			Audience:  jwt.ClaimStrings{Service},
-			NotBefore: jwt.NewNumericDate(issued),
-			ExpiresAt: jwt.NewNumericDate(expiry),
-		},
-		Caller: caller,
-		Use:    use,
-		Access: scopes,
+	text, err := k.encode(claims{
+		Issuer:    Service,
+		Subject:   caller.Name,
+		Audience:  []string{Service},
+		Expiry:    expiry.Unix(),
+		NotBefore: issued.Unix(),
+		Caller:    caller,
+		Use:       use,
+		Access:    scopes,
 	})
-	token.Header["kid"] = k.signID
-	delete(token.Header, "typ") // Clients send the token with every request, so omit what isn't needed.
-
-	text, err := token.SignedString(k.sign)
 	if err != nil {
 		return Token{}, err
 	}
@@ -141,18 +142,43 @@ func (k *Keys) Issue(use Use, caller Caller, scopes []Scope, now time.Time, ttl 
 	return Token{Text: text, Issued: issued, Expiry: expiry}, nil
 }
 
+// encode signs a payload, and returns the text of the token.
+func (k *Keys) encode(payload claims) (string, error) {
+	data, err := json.Marshal(payload)
+	if err != nil {
+		return "", err
+	}
+
+	key := jose.JSONWebKey{Key: k.sign, KeyID: k.signID}
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: key}, nil)
+	if err != nil {
+		return "", err
+	}
+
+	token, err := signer.Sign(data)
+	if err != nil {
+		return "", err
+	}
+	return token.CompactSerialize()
+}
+
+// decode splits a token into its parts, and returns the ID of its key. It checks the algorithm, but not the signature.
+func decode(text string) (token *jose.JSONWebSignature, keyID string, err error) {
+	token, err = jose.ParseSignedCompact(text, []jose.SignatureAlgorithm{jose.EdDSA})
+	if err != nil {
+		return nil, "", err
+	}
+
+	return token, token.Signatures[0].Protected.KeyID, nil
+}
+
 // ThatSigned finds the key that signed the token in text, and returns a copy of k that signs with the same key. When
 // that key is dropped, tokens issued by the copy become invalid along with the original token. If text isn't a token
 // that names a known key, ThatSigned returns k. It doesn't verify the token.
 func (k *Keys) ThatSigned(text string) *Keys {
-	token, _, err := jwt.NewParser().ParseUnverified(text, &claims{})
-	if err != nil {
-		return k
-	}
-
-	id, _ := token.Header["kid"].(string)
-	key, ok := k.all[id]
-	if !ok {
+	_, id, err := decode(text)
+	key, isKnown := k.all[id]
+	if err != nil || !isKnown {
 		return k
 	}
 
@@ -169,30 +195,30 @@ func (k *Keys) Verify(use Use, text string, now time.Time) (Caller, error) {
 		return Caller{}, ErrTokenInvalid
 	}
 
-	payload, err := k.parseCached(text, now)
+	payload, err := k.parseCached(text)
 	if err != nil {
 		return Caller{}, err
 	}
 
-	notYetValid := now.Add(maxClockSkew).Before(payload.NotBefore.Time)
+	notYetValid := now.Add(maxClockSkew).Before(time.Unix(payload.NotBefore, 0))
 	if payload.Use != use || notYetValid {
 		return Caller{}, ErrTokenInvalid
 	}
 
 	// The expiry needs no allowance for clock skew, because Token.Lasts makes clients renew early.
-	if !now.Before(payload.ExpiresAt.Time) {
+	if !now.Before(time.Unix(payload.Expiry, 0)) {
 		return Caller{}, ErrTokenExpired
 	}
 
 	return payload.Caller, nil
 }
 
-func (k *Keys) parseCached(text string, now time.Time) (*claims, error) {
+func (k *Keys) parseCached(text string) (*claims, error) {
 	if payload, ok := k.seen.Get(text); ok {
 		return payload, nil
 	}
 
-	payload, err := k.parse(text, now)
+	payload, err := k.parse(text)
 	if err != nil {
 		return nil, err
 	}
@@ -205,49 +231,44 @@ func (k *Keys) parseCached(text string, now time.Time) (*claims, error) {
 	return payload, nil
 }
 
-// parse verifies a token's signature and standard claims, and fills in the fields of Caller that JSON doesn't carry.
-func (k *Keys) parse(text string, now time.Time) (*claims, error) {
-	var payload claims
-	_, err := jwt.ParseWithClaims(text, &payload, k.verificationKey,
-		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}),
-		jwt.WithIssuer(Service),
-		jwt.WithAudience(Service),
-		jwt.WithExpirationRequired(),
-		jwt.WithNotBeforeRequired(),
-		jwt.WithLeeway(maxClockSkew),
-		jwt.WithStrictDecoding(),
-		jwt.WithTimeFunc(func() time.Time { return now }),
-	)
-	if errors.Is(err, jwt.ErrTokenExpired) {
-		return nil, ErrTokenExpired
+// parse verifies a token's signature, issuer and audience, and fills in the fields of Caller that JSON doesn't carry.
+// Its error hides the exact reason, which would only help someone who is forging tokens.
+func (k *Keys) parse(text string) (*claims, error) {
+	token, id, err := decode(text)
+	key, isKnown := k.all[id]
+	if err != nil || !isKnown || !isSignedBy(key, text, token.Signatures[0].Signature) {
+		return nil, ErrTokenInvalid
 	}
-	if err != nil {
-		// Hide the exact reason, which would only help someone who is forging tokens.
+
+	var payload claims
+	if err := json.Unmarshal(token.UnsafePayloadWithoutVerification(), &payload); err != nil {
+		return nil, ErrTokenInvalid
+	}
+
+	isForPier := payload.Issuer == Service && slices.Contains(payload.Audience, Service)
+	hasPeriod := payload.NotBefore != 0 && payload.Expiry != 0
+	if !isForPier || !hasPeriod {
 		return nil, ErrTokenInvalid
 	}
 
 	payload.Name = payload.Subject
 	if payload.Use == UseRefresh || payload.Use == UseSession {
-		payload.Until = payload.ExpiresAt.Time
+		payload.Until = time.Unix(payload.Expiry, 0)
 	} else {
 		payload.Scope = tokenScopeOf(payload.Access)
 		payload.Access = nil
 	}
 
 	if payload.Use == UseSession {
-		payload.SessionStart = payload.NotBefore.Time
+		payload.SessionStart = time.Unix(payload.NotBefore, 0)
 	}
 
 	return &payload, nil
 }
 
-// verificationKey is a jwt.Keyfunc. It returns the public key that the token's kid header names.
-func (k *Keys) verificationKey(token *jwt.Token) (any, error) {
-	id, _ := token.Header["kid"].(string)
-	key, ok := k.all[id]
-	if !ok {
-		return nil, ErrTokenInvalid
-	}
-
-	return key.Public(), nil
+// isSignedBy checks the signature against the exact text of a token. The Verify method of go-jose 4.1 encodes the token
+// anew, which is slower, and accepts any spelling that its lenient base64 decoder has read.
+func isSignedBy(key ed25519.PrivateKey, text string, signature []byte) bool {
+	signed, isCanonical := strings.CutSuffix(text, "."+base64.RawURLEncoding.EncodeToString(signature))
+	return isCanonical && ed25519.Verify(key.Public().(ed25519.PublicKey), []byte(signed), signature)
 }

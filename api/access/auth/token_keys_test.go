@@ -15,7 +15,9 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/golang-jwt/jwt/v5"
+	"github.com/go-jose/go-jose/v4"
+
+	"pier/test/kit/oidc"
 )
 
 // seed returns an Ed25519 seed that repeats one byte.
@@ -238,27 +240,30 @@ func TestVerifyRejectsForgedTokens(t *testing.T) {
 		return base64.RawURLEncoding.EncodeToString(b)
 	}
 
-	forge := func(method jwt.SigningMethod, key any, claims jwt.MapClaims) string {
-		claims["iss"], claims["nbf"], claims["use"] = Service, now.Unix(), UseAccess
-		token := jwt.NewWithClaims(method, claims)
-		token.Header["kid"] = k.signID
-		text, err := token.SignedString(key)
-		if err != nil {
-			t.Fatal(err)
+	// forge signs the claims of a valid token, apart from one that gets another value, or is removed by nil.
+	forge := func(algorithm jose.SignatureAlgorithm, key any, name string, value any) string {
+		claims := map[string]any{
+			"iss": Service, "aud": []string{Service}, "nbf": now.Unix(), "exp": good.Expiry.Unix(), "use": UseAccess,
 		}
-		return text
+		claims[name] = value
+		if value == nil {
+			delete(claims, name)
+		}
+		return oidc.Sign(t, algorithm, key, map[string]any{"kid": k.signID}, claims)
 	}
 
-	end := now.Add(time.Minute).Unix()
-	if _, err := k.Verify(UseAccess, forge(jwt.SigningMethodEdDSA, k.sign, jwt.MapClaims{"aud": Service, "exp": end}),
-		now); err != nil {
+	if _, err := k.Verify(UseAccess, forge(jose.EdDSA, k.sign, "sub", "alice"), now); err != nil {
 		t.Fatal(err)
 	}
 
-	swapped := forge(jwt.SigningMethodHS256, []byte(k.sign.Public().(ed25519.PublicKey)),
-		jwt.MapClaims{"aud": Service, "exp": end})
-	endless := forge(jwt.SigningMethodEdDSA, k.sign, jwt.MapClaims{"aud": Service})
-	audience := forge(jwt.SigningMethodEdDSA, k.sign, jwt.MapClaims{"aud": "other", "exp": end})
+	swapped := forge(jose.HS256, []byte(k.sign.Public().(ed25519.PublicKey)), "sub", "alice")
+	endless := forge(jose.EdDSA, k.sign, "exp", nil)
+	audience := forge(jose.EdDSA, k.sign, "aud", []string{"other"})
+
+	// The last character of a signature has four unused bits.
+	last := len(good.Text) - 1
+	unusedBits := good.Text[:last] + string(good.Text[last]+1)
+
 	for what, text := range map[string]string{
 		"empty": "", "garbage": "a.b.c", "a megabyte": strings.Repeat("a", 1<<20), "another cluster's": foreign.Text,
 		"not yet valid":    early.Text,
@@ -268,6 +273,11 @@ func TestVerifyRejectsForgedTokens(t *testing.T) {
 		"alg swapped":       swapped, "without end": endless,
 		"other payload": parts[0] + "." + base64.RawURLEncoding.EncodeToString([]byte(`{"sub":"root"}`)) + "." + parts[2],
 		"padded":        good.Text + "=",
+
+		"another issuer":    forge(jose.EdDSA, k.sign, "iss", "other"),
+		"without beginning": forge(jose.EdDSA, k.sign, "nbf", nil),
+		"unused bits":       unusedBits,
+		"a line break":      parts[0] + ".\n" + parts[1] + "." + parts[2],
 	} {
 		if _, err := k.Verify(UseAccess, text, now); !errors.Is(err, ErrTokenInvalid) {
 			t.Errorf("Verify of a forged token (%s) = %v, want ErrTokenInvalid", what, err)

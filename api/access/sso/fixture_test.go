@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
+	"github.com/go-jose/go-jose/v4"
 
 	"pier/test/kit/faultnet"
 	"pier/test/kit/oidc"
@@ -14,20 +14,14 @@ import (
 )
 
 // forge signs a token with an arbitrary algorithm, key and key ID, as an attacker could.
-func forge(t *testing.T, method jwt.SigningMethod, key any, keyID string, claims jwt.Claims) string {
+func forge(t *testing.T, algorithm jose.SignatureAlgorithm, key any, keyID string, claims map[string]any) string {
 	t.Helper()
 
-	token := jwt.NewWithClaims(method, claims)
+	header := map[string]any{}
 	if keyID != "" {
-		token.Header["kid"] = keyID
+		header["kid"] = keyID
 	}
-
-	signed, err := token.SignedString(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	return signed
+	return oidc.Sign(t, algorithm, key, header, claims)
 }
 
 // network is an in-memory network that belongs to a single test.

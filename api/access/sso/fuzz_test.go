@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
-
 	"pier/api/client"
 )
 
@@ -15,7 +13,7 @@ func FuzzIDToken(f *testing.F) {
 	now := time.Now()
 	i, issuers := knownIssuer(f, now)
 	from := Issuer{URL: i.Issuer()}
-	good := i.Token(now, jwt.MapClaims{"exp": now.Add(time.Hour).Unix()})
+	good := i.Token(now, map[string]any{"exp": now.Add(time.Hour).Unix()})
 	f.Fuzz(func(t *testing.T, text string, at uint16) {
 		for _, token := range []string{text, good[:int(at)%len(good)] + text, strings.Replace(good, ".", "."+text, 1)} {
 			_, _ = IssuerOf(token)

@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
-	"github.com/golang-jwt/jwt/v5"
 	"github.com/oauth2-proxy/mockoidc"
 
 	"pier/test/kit/bubble"
@@ -46,7 +45,7 @@ func TestValidIDTokenYieldsItsClaims(t *testing.T) {
 		issuers := lan.newIssuers()
 
 		text := i.Token(time.Now(),
-			jwt.MapClaims{"groups": []string{"dev", "ops"}, "aud": []string{"other", "registry"}, "email_verified": "true"})
+			map[string]any{"groups": []string{"dev", "ops"}, "aud": []string{"other", "registry"}, "email_verified": "true"})
 		if iss, ok := IssuerOf(text); !ok || iss != i.Issuer() {
 			t.Errorf("the token's issuer is %q, want %q", iss, i.Issuer())
 		}
@@ -87,23 +86,23 @@ func TestInvalidIDTokensAreRejected(t *testing.T) {
 		parts := strings.Split(good, ".")
 		encode := base64.RawURLEncoding.EncodeToString
 		tokens := map[string]string{
-			"expired":             i.Token(now, jwt.MapClaims{"exp": now.Add(-time.Second).Unix()}),
-			"no end":              i.Token(now, jwt.MapClaims{"exp": nil}),
-			"an end that is text": i.Token(now, jwt.MapClaims{"exp": "tomorrow"}),
-			"an end under EXP":    i.Token(now, jwt.MapClaims{"exp": nil, "EXP": now.Add(time.Hour).Unix()}),
-			"not yet valid":       i.Token(now, jwt.MapClaims{"nbf": now.Add(2 * time.Minute).Unix()}),
-			"issued tomorrow":     i.Token(now, jwt.MapClaims{"iat": now.Add(24 * time.Hour).Unix()}),
-			"another issuer":      i.Token(now, jwt.MapClaims{"iss": "https://issuer.example"}),
+			"expired":             i.Token(now, map[string]any{"exp": now.Add(-time.Second).Unix()}),
+			"no end":              i.Token(now, map[string]any{"exp": nil}),
+			"an end that is text": i.Token(now, map[string]any{"exp": "tomorrow"}),
+			"an end under EXP":    i.Token(now, map[string]any{"exp": nil, "EXP": now.Add(time.Hour).Unix()}),
+			"not yet valid":       i.Token(now, map[string]any{"nbf": now.Add(2 * time.Minute).Unix()}),
+			"issued tomorrow":     i.Token(now, map[string]any{"iat": now.Add(24 * time.Hour).Unix()}),
+			"another issuer":      i.Token(now, map[string]any{"iss": "https://issuer.example"}),
 			// encoding/json matches the key with the long s (U+017F) to the field iss.
-			"another under its fold": i.Token(now, jwt.MapClaims{"iss": "https://issuer.example", "i\u017fs": i.Issuer()}),
-			"no issuer":              i.Token(now, jwt.MapClaims{"iss": nil}),
-			"an issuer's list":       i.Token(now, jwt.MapClaims{"iss": []string{i.Issuer()}}),
-			"alg none": forge(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, id,
+			"another under its fold": i.Token(now, map[string]any{"iss": "https://issuer.example", "i\u017fs": i.Issuer()}),
+			"no issuer":              i.Token(now, map[string]any{"iss": nil}),
+			"an issuer's list":       i.Token(now, map[string]any{"iss": []string{i.Issuer()}}),
+			"alg none": forge(t, oidc.Unsigned, nil, id,
 				i.Claims(now, nil)),
-			"HS256 by public key":  forge(t, jwt.SigningMethodHS256, public, id, i.Claims(now, nil)),
-			"another key":          forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil)),
-			"another key, unnamed": forge(t, jwt.SigningMethodRS256, other, "", i.Claims(now, nil)),
-			"PS256, unannounced":   forge(t, jwt.SigningMethodPS256, i.Keypair.PrivateKey, id, i.Claims(now, nil)),
+			"HS256 by public key":  forge(t, jose.HS256, public, id, i.Claims(now, nil)),
+			"another key":          forge(t, jose.RS256, other, id, i.Claims(now, nil)),
+			"another key, unnamed": forge(t, jose.RS256, other, "", i.Claims(now, nil)),
+			"PS256, unannounced":   forge(t, jose.PS256, i.Keypair.PrivateKey, id, i.Claims(now, nil)),
 			"changed": parts[0] + "." +
 				encode([]byte(`{"iss":"`+i.Issuer()+`","aud":"registry","exp":9999999999}`)) + "." + parts[2],
 			"no signature": parts[0] + "." + parts[1] + ".",
@@ -132,7 +131,7 @@ func TestInvalidIDTokensAreRejected(t *testing.T) {
 		}
 
 		time.Sleep(minRefreshInterval) // The rate limit now allows a key fetch, but a known key ID must not cause one.
-		forged := forge(t, jwt.SigningMethodRS256, other, id, i.Claims(now, nil))
+		forged := forge(t, jose.RS256, other, id, i.Claims(now, nil))
 		if _, err := issuers.Verify(t.Context(), Issuer{URL: i.Issuer()}, forged); !isRejected(err) {
 			t.Errorf("Verify of a forged token with a known key ID = %v, want a RejectedError", err)
 		}
@@ -152,7 +151,7 @@ func mustPKIX(t *testing.T, key any) []byte {
 }
 
 // forgeCritical returns a correctly signed token with an unknown critical ("crit") header, which Pier must reject.
-func forgeCritical(t *testing.T, i *oidc.Server, claims jwt.MapClaims) string {
+func forgeCritical(t *testing.T, i *oidc.Server, claims map[string]any) string {
 	t.Helper()
 
 	o := (&jose.SignerOptions{}).WithHeader("crit", []string{"magic"}).WithHeader("magic", true)
@@ -198,7 +197,7 @@ func TestKeyRefreshIsRateLimitedButFindsNewKeys(t *testing.T) {
 			var all sync.WaitGroup
 			for range 200 {
 				all.Go(func() {
-					text := forge(t, jwt.SigningMethodRS256, stranger, rand.Text(), i.Claims(time.Now(), nil))
+					text := forge(t, jose.RS256, stranger, rand.Text(), i.Claims(time.Now(), nil))
 					// Verify returns an UnreachableError if too many callers are waiting for the keys.
 					if _, err := issuers.Verify(t.Context(), from, text); !isRejected(err) && !isUnreachable(err) {
 						t.Errorf("Verify with an unknown key = %v, want a RejectedError or an UnreachableError", err)
@@ -242,7 +241,7 @@ func TestWithdrawnKeyIsRejectedAfterTheRefreshAge(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
 		issuers, from := lan.newIssuers(), Issuer{URL: i.Issuer()}
-		stolen := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(48 * time.Hour).Unix()})
+		stolen := i.Token(time.Now(), map[string]any{"exp": time.Now().Add(48 * time.Hour).Unix()})
 		if _, err := issuers.Verify(t.Context(), from, stolen); err != nil {
 			t.Fatal(err)
 		}
@@ -261,7 +260,7 @@ func TestCachedKeysLastADayWhileTheIssuerIsDown(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
 		from := Issuer{URL: i.Issuer()}
-		text := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(48 * time.Hour).Unix()})
+		text := i.Token(time.Now(), map[string]any{"exp": time.Now().Add(48 * time.Hour).Unix()})
 
 		i.Down(true)
 		issuers := lan.newIssuers()
@@ -288,7 +287,7 @@ func TestCachedKeysLastADayWhileTheIssuerIsDown(t *testing.T) {
 			}
 		}
 
-		stranger := forge(t, jwt.SigningMethodRS256, i.Keypair.PrivateKey, "new", i.Claims(time.Now(), nil))
+		stranger := forge(t, jose.RS256, i.Keypair.PrivateKey, "new", i.Claims(time.Now(), nil))
 		time.Sleep(minRefreshInterval)
 		if _, err := issuers.Verify(t.Context(), from, stranger); !isUnreachable(err) {
 			t.Errorf("Verify with an unknown key while the issuer is down: %v, want an UnreachableError", err)
@@ -307,7 +306,7 @@ func TestHangingIssuerDelaysOnlyALimitedNumberOfTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		lan := newNetwork(t)
 		i := lan.startIssuer(nil)
-		text := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(48 * time.Hour).Unix()})
+		text := i.Token(time.Now(), map[string]any{"exp": time.Now().Add(48 * time.Hour).Unix()})
 		from, issuers := Issuer{URL: i.Issuer()}, lan.newIssuers()
 
 		known := lan.newIssuers()
@@ -403,16 +402,16 @@ func TestAlgorithmsThatTheIssuerAnnouncesAreAccepted(t *testing.T) {
 		}
 
 		for _, x := range []struct {
-			method    jwt.SigningMethod
+			method    jose.SignatureAlgorithm
 			key       any
 			public    any
 			announced string
 			good      bool
 		}{
-			{jwt.SigningMethodES256, curve, curve.Public(), `["ES256"]`, true},
-			{jwt.SigningMethodEdDSA, edwards, public, `["none","HS256","EdDSA"]`, true},
-			{jwt.SigningMethodES256, curve, curve.Public(), `["RS256"]`, false},
-			{jwt.SigningMethodES256, curve, curve.Public(), `[]`, false}, // the default is RS256
+			{jose.ES256, curve, curve.Public(), `["ES256"]`, true},
+			{jose.EdDSA, edwards, public, `["none","HS256","EdDSA"]`, true},
+			{jose.ES256, curve, curve.Public(), `["RS256"]`, false},
+			{jose.ES256, curve, curve.Public(), `[]`, false}, // the default is RS256
 		} {
 			i := lan.startIssuer(nil)
 			set, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: x.public, KeyID: "k", Use: "sig"}}})
@@ -428,7 +427,7 @@ func TestAlgorithmsThatTheIssuerAnnouncesAreAccepted(t *testing.T) {
 				forge(t, x.method, x.key, "k", i.Claims(time.Now(), nil)))
 			if (err == nil) != x.good || err != nil && !isRejected(err) {
 				t.Errorf("Verify with %s where %s is announced: %v, want success: %v (otherwise a RejectedError)",
-					x.method.Alg(), x.announced, err, x.good)
+					x.method, x.announced, err, x.good)
 			}
 		}
 	})

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
-	"github.com/golang-jwt/jwt/v5"
 
 	"pier/api/access/auth"
 	"pier/api/client"
+	"pier/test/kit/oidc"
 )
 
 func TestClaimPatternsMatchOnlyIntendedValues(t *testing.T) {
@@ -183,12 +183,9 @@ func TestRuleWithOwnKeysDoesNotContactTheIssuer(t *testing.T) {
 
 	ours := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{1}, ed25519.SeedSize))
 	theirs := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{2}, ed25519.SeedSize))
-	token, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{
+	token := oidc.Sign(t, jose.EdDSA, ours, nil, map[string]any{
 		"iss": issuer, "aud": "r", "sub": "s", "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix(),
-	}).SignedString(ours)
-	if err != nil {
-		t.Fatal(err)
-	}
+	})
 
 	issuers := NewIssuers(time.Now)
 	issuers.Dial = func(context.Context, string, string) (net.Conn, error) {

@@ -14,7 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
 
 	"pier/test/kit/ociclient"
 	"pier/test/kit/testca"
@@ -87,20 +88,25 @@ func requestToken(client *ociclient.Client, repo string) (string, error) {
 
 // signToken is the tokenSource for registries that rely on a separate token service. It does that service's work.
 func (k keys) signToken(_ *ociclient.Client, repo string) (string, error) {
+	// A key ID wouldn't do, because distribution 3.1 computes a wrong thumbprint for one in 128 keys.
+	options := new(jose.SignerOptions).WithType("JWT")
+	options.WithHeader("x5c", []string{base64.StdEncoding.EncodeToString(k.ca.Raw)})
+
+	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: k.ca.Key}, options)
+	if err != nil {
+		return "", err
+	}
+
 	now := time.Now()
-	token := jwt.NewWithClaims(jwt.SigningMethodES256, jwt.MapClaims{
+	claims := map[string]any{
 		"iss":    tokenService,
 		"aud":    tokenService,
 		"sub":    adminUser,
 		"iat":    now.Unix(),
 		"exp":    now.Add(time.Hour).Unix(),
 		"access": []any{map[string]any{"type": "repository", "name": repo, "actions": []string{"pull", "push"}}},
-	})
-
-	// A key ID wouldn't do, because distribution 3.1 computes a wrong thumbprint for one in 128 keys.
-	token.Header["x5c"] = []string{base64.StdEncoding.EncodeToString(k.ca.Raw)}
-
-	return token.SignedString(k.ca.Key)
+	}
+	return jwt.Signed(signer).Claims(claims).Serialize()
 }
 
 var repositoryInPath = regexp.MustCompile(`^/v2/(.+)/(?:blobs|manifests)/`)

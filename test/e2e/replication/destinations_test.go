@@ -23,9 +23,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
+	"github.com/go-jose/go-jose/v4"
 	"golang.org/x/crypto/bcrypt"
 
+	"pier/test/kit/oidc"
 	"pier/test/kit/ports"
 	"pier/test/kit/process"
 	"pier/test/kit/testca"
@@ -160,14 +161,12 @@ func (d *destination) issueToken(w http.ResponseWriter, r *http.Request) {
 		access = append(access, map[string]any{"type": parts[0], "name": parts[1], "actions": actions})
 	}
 
-	token := jwt.NewWithClaims(jwt.SigningMethodES256, jwt.MapClaims{
+	// A key ID wouldn't do, because Distribution 3.1 computes a wrong thumbprint for one in 128 keys.
+	header := map[string]any{"x5c": []string{base64.StdEncoding.EncodeToString(d.ca.Raw)}}
+
+	signed := oidc.Sign(d.t, jose.ES256, d.ca.Key, header, map[string]any{
 		"iss": tokenIssuer, "aud": tokenIssuer, "sub": user, "exp": time.Now().Add(time.Minute).Unix(), "access": access,
 	})
-
-	// A key ID wouldn't do, because Distribution 3.1 computes a wrong thumbprint for one in 128 keys.
-	token.Header["x5c"] = []string{base64.StdEncoding.EncodeToString(d.ca.Raw)}
-
-	signed, _ := token.SignedString(d.ca.Key)
 	_ = json.NewEncoder(w).Encode(map[string]any{"token": signed, "expires_in": 60})
 }
 

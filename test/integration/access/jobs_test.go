@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
-
 	"pier/api/client"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
@@ -31,7 +29,7 @@ func (g *securedCluster) startCIIssuer() (job func(robot, granted string) *testU
 			Name: robot, Robot: robot, Issuer: issuer.Issuer(), Audience: "registry", Claims: []string{"sub=repo:team/app:*"},
 		}}))
 		return &testUser{
-			name: robot, secret: issuer.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(time.Hour).Unix()}),
+			name: robot, secret: issuer.Token(time.Now(), map[string]any{"exp": time.Now().Add(time.Hour).Unix()}),
 		}
 	}, func() { issuer.Down(true) }
 }

@@ -11,8 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
-
 	"pier/api"
 	"pier/api/apierr"
 	"pier/api/client"
@@ -161,7 +159,7 @@ func TestUsersManageTheirOwnTokensAndPassword(t *testing.T) {
 func TestPersonalTokensOfProviderUsersFollowTheirLastLogin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
-		member := jwt.MapClaims{"groups": []string{"engineering"}}
+		member := map[string]any{"groups": []string{"engineering"}}
 		login := bearerHeader(f, logInAs(f, issuer, "1", "jane", member))
 		f.Want(post(f, client.AddToken.Path, client.TokenRequest{Name: "t", TTL: "31d"}, login), 400, apierr.Invalid)
 		token := personalToken(f, "jane", login, client.TokenRequest{Name: "t"})

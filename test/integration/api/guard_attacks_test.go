@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
+	"github.com/go-jose/go-jose/v4"
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/crypto/bcrypt"
 
@@ -26,27 +26,28 @@ import (
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/image"
+	"pier/test/kit/oidc"
 	"pier/test/kit/tier"
 )
 
 // editAndSignToken changes a token's header and claims, and signs it with the given key.
 func editAndSignToken(
-	t *testing.T, token string, method jwt.SigningMethod, key any, edit func(head, claims map[string]any),
+	t *testing.T, token string, method jose.SignatureAlgorithm, key any, edit func(head, claims map[string]any),
 ) string {
 	t.Helper()
-	parsed, _, err := jwt.NewParser().ParseUnverified(token, jwt.MapClaims{})
+	parsed, err := jose.ParseSignedCompact(token, []jose.SignatureAlgorithm{jose.EdDSA})
 	if err != nil {
 		t.Fatal(err)
 	}
-	claims := parsed.Claims.(jwt.MapClaims)
-	out := jwt.NewWithClaims(method, claims)
-	out.Header["kid"] = parsed.Header["kid"]
-	edit(out.Header, claims)
-	text, err := out.SignedString(key)
-	if err != nil {
+
+	var claims map[string]any
+	if err := json.Unmarshal(parsed.UnsafePayloadWithoutVerification(), &claims); err != nil {
 		t.Fatal(err)
 	}
-	return text
+
+	head := map[string]any{"kid": parsed.Signatures[0].Header.KeyID}
+	edit(head, claims)
+	return oidc.Sign(t, method, key, head, claims)
 }
 
 // Every node rejects tokens that are forged, damaged, expired, or issued for another use or by another cluster.
@@ -79,22 +80,22 @@ func TestEveryNodeRejectsForgedTokens(t *testing.T) {
 		head, rest, _ := strings.Cut(good, ".")
 		body, signature, _ := strings.Cut(rest, ".")
 		claim := func(name string, value any) string {
-			return editAndSignToken(t, good, jwt.SigningMethodEdDSA, own, func(_, c map[string]any) { c[name] = value })
+			return editAndSignToken(t, good, jose.EdDSA, own, func(_, c map[string]any) { c[name] = value })
 		}
 		kid := func(value any) string {
-			return editAndSignToken(t, good, jwt.SigningMethodEdDSA, own, func(h, _ map[string]any) { h["kid"] = value })
+			return editAndSignToken(t, good, jose.EdDSA, own, func(h, _ map[string]any) { h["kid"] = value })
 		}
 
 		forged := map[string]string{
-			"of another key":     editAndSignToken(t, good, jwt.SigningMethodEdDSA, other, nothing),
+			"of another key":     editAndSignToken(t, good, jose.EdDSA, other, nothing),
 			"of another cluster": elsewhere.Text,
-			"alg none":           editAndSignToken(t, good, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, nothing),
+			"alg none":           editAndSignToken(t, good, oidc.Unsigned, nil, nothing),
 			"alg none with a signature": base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none","typ":"JWT"}`)) + "." +
 				body + "." + signature,
-			"HMAC by the public key": editAndSignToken(t, good, jwt.SigningMethodHS256, []byte(own.Public().(ed25519.PublicKey)),
+			"HMAC by the public key": editAndSignToken(t, good, jose.HS256, []byte(own.Public().(ed25519.PublicKey)),
 				nothing),
 			"another kid": kid("x"),
-			"no kid": editAndSignToken(t, good, jwt.SigningMethodEdDSA, own, func(h, _ map[string]any) {
+			"no kid": editAndSignToken(t, good, jose.EdDSA, own, func(h, _ map[string]any) {
 				delete(h, "kid")
 			}),
 			"a kid that is a list":    kid([]string{"x"}),

@@ -5,8 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
-
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/test/kit/apitest"
@@ -23,8 +21,8 @@ func withAccounts(t *testing.T) (*apitest.Fixture, *oidc.Server) {
 
 // logInAs sends the last node an ID token for the provider account with the given ID and name, and returns the response
 // of the token exchange.
-func logInAs(f *apitest.Fixture, issuer *oidc.Server, id any, name string, more jwt.MapClaims) apitest.Answer {
-	claims := jwt.MapClaims{"aud": issuer.ClientID, "sub": id, "preferred_username": name}
+func logInAs(f *apitest.Fixture, issuer *oidc.Server, id any, name string, more map[string]any) apitest.Answer {
+	claims := map[string]any{"aud": issuer.ClientID, "sub": id, "preferred_username": name}
 	maps.Copy(claims, more)
 	form := exchangeForm(issuer.Token(time.Now(), claims))
 	form.Set("scope", "repository:team/app:* account:self:*")
@@ -107,16 +105,16 @@ func TestRemovedProviderFreesNames(t *testing.T) {
 
 // Trust rules are bound to a project's ID, because someone else can later register the project's name.
 func TestTrustRulesAreBoundToTheirProject(t *testing.T) {
-	github := func(repository, owner string) jwt.MapClaims {
-		return jwt.MapClaims{
+	github := func(repository, owner string) map[string]any {
+		return map[string]any{
 			"repository": "team/app", "repository_id": repository, "repository_owner": "team", "repository_owner_id": owner,
 		}
 	}
-	gitlab := func(project int) jwt.MapClaims {
-		return jwt.MapClaims{"project_path": "team/app", "project_id": project}
+	gitlab := func(project int) map[string]any {
+		return map[string]any{"project_path": "team/app", "project_id": project}
 	}
 
-	for claim, c := range map[string]struct{ first, honest, other jwt.MapClaims }{
+	for claim, c := range map[string]struct{ first, honest, other map[string]any }{
 		"repository=team/app":   {github("1", "1"), github("1", "1"), github("2", "1")},
 		"sub=repo:team/app:*":   {github("1", "1"), github("1", "1"), github("2", "1")},
 		"repository=team/*":     {github("1", "1"), github("2", "1"), github("3", "2")},
@@ -129,7 +127,7 @@ func TestTrustRulesAreBoundToTheirProject(t *testing.T) {
 				rule := client.TrustRequest{Replace: true, Rule: client.TrustRule{
 					Name: "ci", Robot: "ci", Issuer: issuer.Issuer(), Audience: "registry", Claims: []string{claim},
 				}}
-				job := func(claims jwt.MapClaims) string { return apitest.BasicOf("ci", issuer.Token(time.Now(), claims)) }
+				job := func(claims map[string]any) string { return apitest.BasicOf("ci", issuer.Token(time.Now(), claims)) }
 
 				f.Want(f.Admin("/access/trust/add", rule), 200, "")
 				wantPush(f, job(c.first), 201)

@@ -3,8 +3,6 @@ package api
 import (
 	"testing"
 
-	"github.com/golang-jwt/jwt/v5"
-
 	"pier/api/client"
 	"pier/fsm"
 	"pier/test/kit/apitest"
@@ -15,7 +13,7 @@ func TestEarlierSessionsLoseGroupsThatANewLoginLacks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
 		logIn := func(groups ...string) string {
-			return bearerHeader(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": append([]string{}, groups...)}))
+			return bearerHeader(f, logInAs(f, issuer, "1", "carol", map[string]any{"groups": append([]string{}, groups...)}))
 		}
 
 		old := logIn("engineering")
@@ -49,7 +47,7 @@ func TestOvertakenLoginRestoresNoGroup(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
 		logIn := func(groups ...string) string {
-			return bearerHeader(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": groups}))
+			return bearerHeader(f, logInAs(f, issuer, "1", "carol", map[string]any{"groups": groups}))
 		}
 
 		session := logIn("engineering")

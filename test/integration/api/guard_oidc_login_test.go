@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
 	"github.com/oauth2-proxy/mockoidc"
 
 	"pier/api/apierr"
@@ -203,8 +202,8 @@ func TestProviderAndUserChangesRevokeLogins(t *testing.T) {
 func TestUsersCanExchangeIDTokens(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := apitest.WithOIDCUsers(t, 1, nil)
-		token := func(changes jwt.MapClaims) string {
-			c := jwt.MapClaims{"aud": i.ClientID, "preferred_username": "Jane.Doe", "groups": []string{
+		token := func(changes map[string]any) string {
+			c := map[string]any{"aud": i.ClientID, "preferred_username": "Jane.Doe", "groups": []string{
 				"engineering", "not a name",
 			}, "email": "jane@example.org"}
 			for k, v := range changes {
@@ -232,7 +231,7 @@ func TestUsersCanExchangeIDTokens(t *testing.T) {
 		// A user's ID token isn't accepted as a password.
 		f.Want(f.Do("GET", "/v2/", nil, apitest.BasicOf("jane.doe", token(nil))), 401, apierr.Unauthorized)
 
-		for name, changes := range map[string]jwt.MapClaims{
+		for name, changes := range map[string]map[string]any{
 			"another program's":            {"aud": "other"},
 			"another program's, and ours":  {"aud": []string{i.ClientID, "other"}},
 			"asked for by another":         {"aud": []string{i.ClientID, "other"}, "azp": "other"},
@@ -250,18 +249,18 @@ func TestUsersCanExchangeIDTokens(t *testing.T) {
 		}
 
 		f.IssuedToken(f.PostToken(f.Nodes[0],
-			exchangeForm(token(jwt.MapClaims{"aud": []string{i.ClientID, "other"}, "azp": i.ClientID}))))
+			exchangeForm(token(map[string]any{"aud": []string{i.ClientID, "other"}, "azp": i.ClientID}))))
 
 		f.Provide(i, func(o *client.OIDC) { o.NameClaim, o.IDTokens = "email", true })
 		for _, verified := range []any{nil, false, "no", 1} {
 			if got := f.PostToken(f.Nodes[0],
-				exchangeForm(token(jwt.MapClaims{"email_verified": verified}))); got.StatusCode != 401 {
+				exchangeForm(token(map[string]any{"email_verified": verified}))); got.StatusCode != 401 {
 				t.Errorf("status of a login with email_verified = %v is %d, want 401", verified, got.StatusCode)
 			}
 		}
 
 		got = f.IssuedToken(f.PostToken(f.Nodes[0],
-			exchangeForm(token(jwt.MapClaims{"email_verified": true, "sub": "3"}), "access_type", "offline")))
+			exchangeForm(token(map[string]any{"email_verified": true, "sub": "3"}), "access_type", "offline")))
 		if user, _ := (client.Login{Token: got.RefreshToken}).User(); user != "jane@example.org" {
 			t.Errorf("user name from the email claim = %q, want jane@example.org", user)
 		}
@@ -277,7 +276,7 @@ func TestOnlyTheNamedProviderIsAsked(t *testing.T) {
 		directory := f.DeadProvider()
 		directory.Name = "directory"
 		f.Want(f.Admin("/access/provider/add", client.ProviderRequest{Provider: directory}), 200, "")
-		token := i.Token(time.Now(), jwt.MapClaims{"aud": i.ClientID, "preferred_username": "jane"})
+		token := i.Token(time.Now(), map[string]any{"aud": i.ClientID, "preferred_username": "jane"})
 		for name, status := range map[string]int{"": 200, "corp": 200, "directory": 401, "other": 401} {
 			form := exchangeForm(token, "provider", name, "subject_token_type", typeJWT, "requested_token_type", typeAccess)
 			if got := f.PostToken(f.Nodes[0], form); got.StatusCode != status {
@@ -297,18 +296,18 @@ func TestBrowserLoginRejectsInvalidIDTokens(t *testing.T) {
 		other := f.NewIssuer()
 		// Give the second issuer its own signing key, because the mock library starts all servers with the same one.
 		other.Rotate()
-		claims := jwt.MapClaims{"iss": i.Issuer(), "aud": i.ClientID, "preferred_username": "jane", "nonce": "n"}
+		claims := map[string]any{"iss": i.Issuer(), "aud": i.ClientID, "preferred_username": "jane", "nonce": "n"}
 
 		for _, x := range []struct {
 			name   string
 			by     *oidc.Server
-			change jwt.MapClaims
+			change map[string]any
 			status int
 		}{
 			{"good", i, nil, 200}, {"another's key", other, nil, 401},
-			{"expired", i, jwt.MapClaims{"exp": time.Now().Add(-time.Minute).Unix()}, 401},
-			{"another program's", i, jwt.MapClaims{"aud": "other"}, 401},
-			{"another login's", i, jwt.MapClaims{"nonce": "m"}, 401}, {"no login's", i, jwt.MapClaims{"nonce": nil}, 401},
+			{"expired", i, map[string]any{"exp": time.Now().Add(-time.Minute).Unix()}, 401},
+			{"another program's", i, map[string]any{"aud": "other"}, 401},
+			{"another login's", i, map[string]any{"nonce": "m"}, 401}, {"no login's", i, map[string]any{"nonce": nil}, 401},
 		} { // One more failing case in this table would trigger the rate limit on logins.
 			form, all := browserLoginForm(f, f.Nodes[0]), maps.Clone(claims)
 			maps.Copy(all, x.change)
@@ -417,7 +416,7 @@ func TestLoginSettingsArePublicWithoutTheClientSecret(t *testing.T) {
 		}
 		f.Want(f.Do("GET", "/api/v1/login", nil), 404, apierr.NameUnknown)
 		if f.PostToken(f.Nodes[0], exchangeForm(i.Token(time.Now(),
-			jwt.MapClaims{"aud": i.ClientID, "preferred_username": "x"}))).StatusCode != http.StatusUnauthorized {
+			map[string]any{"aud": i.ClientID, "preferred_username": "x"}))).StatusCode != http.StatusUnauthorized {
 			t.Error("a token exchange after the provider was removed wasn't refused as unauthorized, want 401")
 		}
 	})

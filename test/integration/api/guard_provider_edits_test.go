@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
-
 	"pier/api/client"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
@@ -19,7 +17,7 @@ func TestEditsRevokeOnlyTheAffectedLogins(t *testing.T) {
 		f.Grant("authenticated", "push:team/**")
 
 		try := func(name, group string) apitest.Answer {
-			return logInAs(f, issuer, name, name, jwt.MapClaims{"groups": []string{group}})
+			return logInAs(f, issuer, name, name, map[string]any{"groups": []string{group}})
 		}
 		logIn := func(name, group string) (wantStatus func(int)) {
 			session := bearerHeader(f, try(name, group))
@@ -73,7 +71,7 @@ func TestEditsRevokeOnlyTheAffectedLogins(t *testing.T) {
 func TestExplainKnowsTheGroupsOfTheLatestLogin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := withAccounts(t)
-		bearerHeader(f, logInAs(f, issuer, "1", "carol", jwt.MapClaims{"groups": []string{"engineering"}}))
+		bearerHeader(f, logInAs(f, issuer, "1", "carol", map[string]any{"groups": []string{"engineering"}}))
 
 		const path = "/api/v1/access/explain?subject=carol&right=push&repository=team/app"
 		if got := apitest.Decode[client.Explanation](f, f.Do("GET", path, nil, f.As("root"))); !got.Allowed {

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
 	"github.com/oauth2-proxy/mockoidc"
 
 	"pier/api/apierr"
@@ -41,7 +40,7 @@ func TestRejectedTokensAreAProblemOnlyIfTheirIssuerIsToBlame(t *testing.T) {
 			for range 3 {
 				time.Sleep(time.Minute)
 
-				claims := jwt.MapClaims{test.claim: time.Now().Add(test.offset).Unix()}
+				claims := map[string]any{test.claim: time.Now().Add(test.offset).Unix()}
 				f.Want(logInAs(f, issuer, "1", "jane", claims), 401, apierr.Unauthorized)
 			}
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
+	"github.com/go-jose/go-jose/v4"
 
 	"pier/api"
 	"pier/api/apierr"
@@ -118,30 +118,26 @@ func TestInvalidCIJobTokensAreRejected(t *testing.T) {
 		f, i := withJobs(t, 2, nil)
 		stranger, err := rsa.GenerateKey(rand.Reader, 2048)
 		f.Must(stranger, err)
-		forge := func(method jwt.SigningMethod, key any) string {
-			token := jwt.NewWithClaims(method, i.Claims(time.Now(), nil))
-			token.Header["kid"] = i.Keypair.Kid
-			text, err := token.SignedString(key)
-			f.Must(text, err)
-			return text
+		forge := func(method jose.SignatureAlgorithm, key any) string {
+			return oidc.Sign(t, method, key, map[string]any{"kid": i.Keypair.Kid}, i.Claims(time.Now(), nil))
 		}
 
 		good := i.Token(time.Now(), nil)
 		f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(good)))
 
 		for name, token := range map[string]string{
-			"another audience":    i.Token(time.Now(), jwt.MapClaims{"aud": "elsewhere"}),
-			"no audience":         i.Token(time.Now(), jwt.MapClaims{"aud": nil}),
-			"another issuer":      i.Token(time.Now(), jwt.MapClaims{"iss": "https://issuer.example"}),
-			"expired":             i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(-time.Second).Unix()}),
-			"not yet valid":       i.Token(time.Now(), jwt.MapClaims{"nbf": time.Now().Add(time.Hour).Unix()}),
-			"alg none":            forge(jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType),
-			"HS256":               forge(jwt.SigningMethodHS256, i.Keypair.PublicKey.N.Bytes()),
-			"another key":         forge(jwt.SigningMethodRS256, stranger),
-			"a missing claim":     i.Token(time.Now(), jwt.MapClaims{"ref": nil}),
-			"a claim of a number": i.Token(time.Now(), jwt.MapClaims{"ref": 7}),
-			"another repository":  i.Token(time.Now(), jwt.MapClaims{"sub": "repo:team/app-evil:ref:refs/heads/main"}),
-			"a pattern trick":     i.Token(time.Now(), jwt.MapClaims{"sub": "repo:evil/x:environment:repo:team/app:"}),
+			"another audience":    i.Token(time.Now(), map[string]any{"aud": "elsewhere"}),
+			"no audience":         i.Token(time.Now(), map[string]any{"aud": nil}),
+			"another issuer":      i.Token(time.Now(), map[string]any{"iss": "https://issuer.example"}),
+			"expired":             i.Token(time.Now(), map[string]any{"exp": time.Now().Add(-time.Second).Unix()}),
+			"not yet valid":       i.Token(time.Now(), map[string]any{"nbf": time.Now().Add(time.Hour).Unix()}),
+			"alg none":            forge(oidc.Unsigned, nil),
+			"HS256":               forge(jose.HS256, i.Keypair.PublicKey.N.Bytes()),
+			"another key":         forge(jose.RS256, stranger),
+			"a missing claim":     i.Token(time.Now(), map[string]any{"ref": nil}),
+			"a claim of a number": i.Token(time.Now(), map[string]any{"ref": 7}),
+			"another repository":  i.Token(time.Now(), map[string]any{"sub": "repo:team/app-evil:ref:refs/heads/main"}),
+			"a pattern trick":     i.Token(time.Now(), map[string]any{"sub": "repo:evil/x:environment:repo:team/app:"}),
 			"a megabyte":          good + strings.Repeat("A", 1<<20),
 			"cut off":             good[:len(good)-10],
 			"garbage":             "a.b.c",
@@ -250,7 +246,7 @@ func TestRuleAndRobotChangesRevokeJobTokens(t *testing.T) {
 func TestJobTokensExpireWithTheirIDToken(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, i := withJobs(t, 1, nil)
-		token := i.Token(time.Now(), jwt.MapClaims{"exp": time.Now().Add(2 * time.Minute).Unix()})
+		token := i.Token(time.Now(), map[string]any{"exp": time.Now().Add(2 * time.Minute).Unix()})
 		got := f.IssuedToken(f.PostToken(f.Nodes[0], exchangeForm(token)))
 		if got.ExpiresIn < 80 || got.ExpiresIn > 90 {
 			t.Errorf("the token expires in %d seconds, want 80 to 90", got.ExpiresIn)
@@ -298,10 +294,7 @@ func TestUnmatchedTokensContactNoIssuer(t *testing.T) {
 		}
 
 		for range 50 {
-			token := jwt.NewWithClaims(jwt.SigningMethodRS256, i.Claims(time.Now(), nil))
-			token.Header["kid"] = rand.Text()
-			text, err := token.SignedString(stranger)
-			f.Must(text, err)
+			text := oidc.Sign(t, jose.RS256, stranger, map[string]any{"kid": rand.Text()}, i.Claims(time.Now(), nil))
 			f.Want(f.PostToken(f.Nodes[0], exchangeForm(text)), 401, apierr.Unauthorized)
 		}
 
@@ -378,7 +371,7 @@ func TestTrustRulesAreValidatedAndNeedAnAdministrator(t *testing.T) {
 
 		var results []client.TrustResult
 		f.Must(nil, json.Unmarshal(f.Want(f.Admin("/access/trust/test",
-			client.TrustTest{Token: i.Token(time.Now(), jwt.MapClaims{"ref": "x"})}), 200, "").Content, &results))
+			client.TrustTest{Token: i.Token(time.Now(), map[string]any{"ref": "x"})}), 200, "").Content, &results))
 		if len(results) != 1 || results[0].Admits ||
 			!strings.Contains(results[0].Reason, "ref does not match refs/heads/main") {
 			t.Errorf("trust test of a token with the wrong ref = %+v, want one refusal that names the claim", results)

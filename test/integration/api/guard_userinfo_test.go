@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
 	"github.com/oauth2-proxy/mockoidc"
 
 	"pier/api/apierr"
@@ -17,8 +16,8 @@ import (
 )
 
 // logInWithClaims completes a browser login in which the issuer sends the given claims and UserInfo response.
-func logInWithClaims(f *apitest.Fixture, issuer *oidc.Server, claims jwt.MapClaims, userInfo string) apitest.Answer {
-	all := jwt.MapClaims{"aud": issuer.ClientID, "nonce": "n", "sub": "1"}
+func logInWithClaims(f *apitest.Fixture, issuer *oidc.Server, claims map[string]any, userInfo string) apitest.Answer {
+	all := map[string]any{"aud": issuer.ClientID, "nonce": "n", "sub": "1"}
 	maps.Copy(all, claims)
 
 	idToken := issuer.Token(time.Now(), all)
@@ -38,7 +37,7 @@ func loggedInAs(f *apitest.Fixture, login apitest.Answer) string {
 func TestMissingClaimsAreFetchedFromUserInfo(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := apitest.WithOIDCUsers(t, 1, nil)
-		want := func(name string, claims jwt.MapClaims, userInfo string) {
+		want := func(name string, claims map[string]any, userInfo string) {
 			t.Helper()
 
 			login := logInWithClaims(f, issuer, claims, userInfo)
@@ -50,24 +49,24 @@ func TestMissingClaimsAreFetchedFromUserInfo(t *testing.T) {
 			f.Want(f.Do("POST", "/v2/team/app/blobs/uploads/", nil, bearer), 202, "")
 		}
 
-		want("ann", jwt.MapClaims{"preferred_username": "ann", "groups": "engineering"}, "")
+		want("ann", map[string]any{"preferred_username": "ann", "groups": "engineering"}, "")
 		if issuer.Asked(mockoidc.UserinfoEndpoint) != 0 {
 			t.Error("UserInfo was requested although the ID token was complete")
 		}
 
-		want("bob", jwt.MapClaims{"sub": "2"}, `{"sub":"2","preferred_username":"bob","groups":["engineering"]}`)
-		want("cem", jwt.MapClaims{"sub": "3", "preferred_username": "cem"},
+		want("bob", map[string]any{"sub": "2"}, `{"sub":"2","preferred_username":"bob","groups":["engineering"]}`)
+		want("cem", map[string]any{"sub": "3", "preferred_username": "cem"},
 			`{"sub":"3","preferred_username":"other","groups":["engineering"]}`)
 
-		signed := issuer.Token(time.Now(), jwt.MapClaims{"sub": "4", "preferred_username": "dan", "groups": "engineering"})
-		want("dan", jwt.MapClaims{"sub": "4"}, signed)
+		signed := issuer.Token(time.Now(), map[string]any{"sub": "4", "preferred_username": "dan", "groups": "engineering"})
+		want("dan", map[string]any{"sub": "4"}, signed)
 	})
 }
 
 func TestLoginFailsIfUserInfoIsInvalid(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f, issuer := apitest.WithOIDCUsers(t, 1, nil)
-		ann := jwt.MapClaims{"preferred_username": "ann"}
+		ann := map[string]any{"preferred_username": "ann"}
 
 		f.Want(logInWithClaims(f, issuer, ann, `<html>`), 503, apierr.Unavailable)
 		f.Want(logInWithClaims(f, issuer, ann, `{"sub":"2","groups":["engineering"]}`), 401, apierr.Unauthorized)
@@ -75,7 +74,7 @@ func TestLoginFailsIfUserInfoIsInvalid(t *testing.T) {
 
 		// The email_verified claim of the ID token doesn't apply to an email address that comes from UserInfo.
 		f.Provide(issuer, func(o *client.OIDC) { o.NameClaim = "email" })
-		verified := jwt.MapClaims{"email_verified": true}
+		verified := map[string]any{"email_verified": true}
 		f.Want(logInWithClaims(f, issuer, verified, `{"sub":"1","email":"ceo@example.org"}`), 401, apierr.Unauthorized)
 		f.Want(logInWithClaims(f, issuer, nil, `{"sub":"1","email":"ann@example.org","email_verified":true}`), 200, "")
 	})
@@ -86,7 +85,7 @@ func TestDerivedNamesTakeOverNoAccount(t *testing.T) {
 		f, issuer := apitest.WithOIDCUsers(t, 1, nil)
 		f.Want(f.Admin("/access/user/add", client.UserRequest{Name: "jurgen", Provider: "corp"}), 200, "")
 		logIn := func(id, name string) string {
-			claims := jwt.MapClaims{"sub": id, "preferred_username": name, "groups": "engineering"}
+			claims := map[string]any{"sub": id, "preferred_username": name, "groups": "engineering"}
 			return loggedInAs(f, logInWithClaims(f, issuer, claims, ""))
 		}
 

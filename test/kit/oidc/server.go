@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v5"
+	"github.com/go-jose/go-jose/v4"
 	"github.com/oauth2-proxy/mockoidc"
 )
 
@@ -166,8 +166,8 @@ func (s *Server) Rotate() {
 
 // Claims returns the claims of a CI job on the main branch of team/app. They have the audience "registry", and are
 // valid for ten minutes from now. The entries of changes override these defaults, and a nil value removes a claim.
-func (s *Server) Claims(now time.Time, changes jwt.MapClaims) jwt.MapClaims {
-	claims := jwt.MapClaims{
+func (s *Server) Claims(now time.Time, changes map[string]any) map[string]any {
+	claims := map[string]any{
 		"iss": s.Issuer(),
 		"aud": "registry",
 		"sub": "repo:team/app:ref:refs/heads/main",
@@ -183,15 +183,11 @@ func (s *Server) Claims(now time.Time, changes jwt.MapClaims) jwt.MapClaims {
 }
 
 // Token returns a signed ID token. See Claims for its content and the arguments.
-func (s *Server) Token(now time.Time, changes jwt.MapClaims) string {
+func (s *Server) Token(now time.Time, changes map[string]any) string {
 	s.t.Helper()
 
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 
-	token, err := s.Keypair.SignJWT(s.Claims(now, changes))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return token
+	return Sign(s.t, jose.RS256, s.Keypair.PrivateKey, map[string]any{"kid": s.Keypair.Kid}, s.Claims(now, changes))
 }

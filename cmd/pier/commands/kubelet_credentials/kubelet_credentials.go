@@ -9,8 +9,9 @@ import (
 	"io"
 	"strings"
 
-	"github.com/golang-jwt/jwt/v5"
 	"github.com/spf13/cobra"
+
+	"pier/api/client"
 )
 
 const (
@@ -108,12 +109,7 @@ func (r kubeletRequest) response() (kubeletResponse, error) {
 // namespaceOf returns the namespace in a service account token, or "" for any other token. It doesn't verify the
 // token's signature, because the registry does that when the kubelet logs in.
 func namespaceOf(token string) string {
-	var claims jwt.RegisteredClaims
-	if _, _, err := jwt.NewParser().ParseUnverified(token, &claims); err != nil {
-		return ""
-	}
-
-	account, ok := strings.CutPrefix(claims.Subject, "system:serviceaccount:")
+	account, ok := strings.CutPrefix(client.SubjectOf(token), "system:serviceaccount:")
 	if !ok {
 		return ""
 	}
