@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"maps"
 	"math"
 	"reflect"
 	"slices"
@@ -174,73 +175,63 @@ func (p Policy) Sets(name string) bool {
 	return !reflect.DeepEqual(p, without)
 }
 
+// Fields returns a pointer to the field of p that stores each rule, by the rule's name. It leaves out the scoped
+// retention rules.
+func (p *Policy) Fields() map[string]any {
+	fields := map[string]any{
+		"undo":           &p.Undo,
+		"keep-untagged":  &p.KeepUntagged,
+		"immutable":      &p.Immutable,
+		"quota":          &p.Quota,
+		"keep-last":      &p.KeepLast,
+		"keep-versions":  &p.KeepVersions,
+		"keep-used":      &p.KeepUsed,
+		"keep-tags":      &p.KeepTags,
+		"sparse-indexes": &p.SparseIndexes,
+		"signers":        &p.Signers,
+		"signed-tags":    &p.SignedTags,
+	}
+
+	maps.Copy(fields, p.Scan.fields())
+	return fields
+}
+
+// isSet reports whether one of a policy's Fields holds a rule.
+func isSet(field any) bool {
+	value := reflect.ValueOf(field).Elem()
+	if value.Kind() == reflect.Slice {
+		return value.Len() > 0
+	}
+	return !value.IsZero()
+}
+
 // isEmpty reports whether the policy sets no rules at all.
 func (p Policy) isEmpty() bool {
-	return p.Undo == 0 &&
-		p.KeepUntagged == 0 &&
-		len(p.Immutable) == 0 &&
-		p.Quota == 0 &&
-		!p.HasRetention() &&
-		!p.SparseIndexes &&
-		len(p.Signers) == 0 &&
-		len(p.SignedTags) == 0 &&
-		p.Scan.isEmpty()
+	fields := slices.Collect(maps.Values(p.Fields()))
+	return len(p.Retention) == 0 && !slices.ContainsFunc(fields, isSet)
 }
 
 // with returns a copy of p, overlaid with the rules that are set in other.
 func (p Policy) with(other Policy) Policy {
-	p.Undo = cmp.Or(other.Undo, p.Undo)
-	p.KeepUntagged = cmp.Or(other.KeepUntagged, p.KeepUntagged)
-	p.Quota = cmp.Or(other.Quota, p.Quota)
-	p.KeepLast = cmp.Or(other.KeepLast, p.KeepLast)
-	p.KeepVersions = cmp.Or(other.KeepVersions, p.KeepVersions)
-	p.KeepUsed = cmp.Or(other.KeepUsed, p.KeepUsed)
-	p.SparseIndexes = other.SparseIndexes || p.SparseIndexes
-	p.Scan = p.Scan.with(other.Scan)
-
-	if len(other.Immutable) > 0 {
-		p.Immutable = other.Immutable
+	fields := p.Fields()
+	for name, field := range other.Fields() {
+		if isSet(field) {
+			reflect.ValueOf(fields[name]).Elem().Set(reflect.ValueOf(field).Elem())
+		}
 	}
-	if len(other.KeepTags) > 0 {
-		p.KeepTags = other.KeepTags
-	}
-	if len(other.Signers) > 0 {
-		p.Signers = other.Signers
-	}
-	if len(other.SignedTags) > 0 {
-		p.SignedTags = other.SignedTags
-	}
-
 	return p
 }
 
 // unset clears the rule with the given name. It returns false if no rule has that name.
 func (p *Policy) unset(name string) bool {
-	switch name {
-	case "undo":
-		p.Undo = 0
-	case "keep-untagged":
-		p.KeepUntagged = 0
-	case "immutable":
-		p.Immutable = nil
-	case "quota":
-		p.Quota = 0
-	case "keep-last":
-		p.KeepLast = 0
-	case "keep-versions":
-		p.KeepVersions = 0
-	case "keep-used":
-		p.KeepUsed = 0
-	case "keep-tags":
-		p.KeepTags = nil
-	case "sparse-indexes":
-		p.SparseIndexes = false
-	case "signers":
-		p.Signers = nil
-	case "signed-tags":
-		p.SignedTags = nil
-	default:
-		return p.Scan.unset(name)
+	field, exists := p.Fields()[name]
+	if !exists {
+		return false
+	}
+
+	reflect.ValueOf(field).Elem().SetZero()
+	if name == "scanned-tags" {
+		p.Scan.Gate = ScanGate{} // The gate's other rules mean nothing without its tags.
 	}
 	return true
 }

@@ -43,7 +43,7 @@ type RetentionEdit struct {
 // Command returns cmd itself, or an EditScanPolicy if cmd sets or unsets a rule about scans.
 func (cmd EditPolicy) Command() Command {
 	scan := cmd.Put.Policy.Scan
-	isScanRule := new(ScanPolicy).unset
+	isScanRule := func(name string) bool { return scan.fields()[name] != nil }
 	if scan.isEmpty() && !slices.ContainsFunc(cmd.Put.Unset, isScanRule) {
 		return cmd
 	}

@@ -53,39 +53,16 @@ type ScanPolicy struct {
 
 func (p ScanPolicy) isEmpty() bool { return p.Gate.IsZero() && p.MaxAge == 0 }
 
-func (p ScanPolicy) with(other ScanPolicy) ScanPolicy {
-	p.MaxAge = cmp.Or(other.MaxAge, p.MaxAge)
-	p.Gate.FailOn = cmp.Or(other.Gate.FailOn, p.Gate.FailOn)
-	p.Gate.Fixable = other.Gate.Fixable || p.Gate.Fixable
-	p.Gate.AllowUnknown = other.Gate.AllowUnknown || p.Gate.AllowUnknown
-
-	if len(other.Gate.Tags) > 0 {
-		p.Gate.Tags = other.Gate.Tags
+// fields returns the part of Policy.Fields that is about scans.
+func (p *ScanPolicy) fields() map[string]any {
+	return map[string]any{
+		"scanned-tags":  &p.Gate.Tags,
+		"fail-on":       &p.Gate.FailOn,
+		"fixable":       &p.Gate.Fixable,
+		"allow-unknown": &p.Gate.AllowUnknown,
+		"trust":         &p.Gate.Trusted,
+		"max-scan-age":  &p.MaxAge,
 	}
-	if len(other.Gate.Trusted) > 0 {
-		p.Gate.Trusted = other.Gate.Trusted
-	}
-	return p
-}
-
-func (p *ScanPolicy) unset(name string) bool {
-	switch name {
-	case "scanned-tags":
-		p.Gate = ScanGate{}
-	case "fail-on":
-		p.Gate.FailOn = ""
-	case "fixable":
-		p.Gate.Fixable = false
-	case "allow-unknown":
-		p.Gate.AllowUnknown = false
-	case "trust":
-		p.Gate.Trusted = nil
-	case "max-scan-age":
-		p.MaxAge = 0
-	default:
-		return false
-	}
-	return true
 }
 
 // EditScanPolicy is an EditPolicy that also changes the rules about scans. See EditPolicy.Command.

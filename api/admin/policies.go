@@ -175,42 +175,12 @@ func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) 
 		}
 	}
 
-	undo, keepUsed, err := in.Hours()
-	if err != nil {
-		return fsm.PutPolicy{}, invalid(err)
-	}
-
-	maxScanAge, err := in.ScanHours()
-	if err != nil {
-		return fsm.PutPolicy{}, invalid(err)
-	}
-
-	keepUntagged, err := in.UntaggedHours()
-	if err != nil {
-		return fsm.PutPolicy{}, invalid(err)
-	}
-
-	gate := fsm.ScanGate{
-		Tags:         pattern.NewTagList(in.ScannedTags...),
-		FailOn:       in.FailOn,
-		Fixable:      in.Fixable,
-		AllowUnknown: in.AllowUnknown,
-		Trusted:      in.Trust,
-	}
-	policy := fsm.Policy{
-		Pattern:       in.Pattern,
-		Undo:          undo,
-		KeepUntagged:  keepUntagged,
-		Immutable:     pattern.NewTagList(in.Immutable...),
-		Quota:         in.Quota,
-		KeepLast:      in.KeepLast,
-		KeepVersions:  in.KeepVersions,
-		KeepUsed:      keepUsed,
-		KeepTags:      pattern.NewTagList(in.KeepTags...),
-		SparseIndexes: in.SparseIndexes,
-		Signers:       in.Signers,
-		SignedTags:    pattern.NewTagList(in.SignedTags...),
-		Scan:          fsm.ScanPolicy{Gate: gate, MaxAge: maxScanAge},
+	policy := fsm.Policy{Pattern: in.Pattern}
+	stored := policy.Fields()
+	for _, field := range in.Fields() {
+		if err := field.Store(stored[field.Name]); err != nil {
+			return fsm.PutPolicy{}, invalid(err)
+		}
 	}
 	return fsm.PutPolicy{Policy: policy, Unset: in.Unset}, nil
 }
@@ -245,29 +215,18 @@ func clientRetention(rules []fsm.RetentionRule) []client.RetentionRule {
 }
 
 func clientPolicy(p fsm.PolicyUse) client.Policy {
-	return client.Policy{
-		Pattern:       p.Pattern,
-		Namespace:     string(p.Namespace),
-		Undo:          client.FormatHours(p.Undo),
-		KeepUntagged:  client.FormatHours(p.KeepUntagged),
-		Immutable:     p.Immutable.Terms(),
-		Quota:         p.Quota,
-		KeepLast:      p.KeepLast,
-		KeepVersions:  p.KeepVersions,
-		KeepUsed:      client.FormatHours(p.KeepUsed),
-		KeepTags:      p.KeepTags.Terms(),
-		Retention:     clientRetention(p.Retention),
-		SparseIndexes: p.SparseIndexes,
-		Signers:       p.Signers,
-		SignedTags:    p.SignedTags.Terms(),
-		ScannedTags:   p.Scan.Gate.Tags.Terms(),
-		FailOn:        p.Scan.Gate.FailOn,
-		Fixable:       p.Scan.Gate.Fixable,
-		AllowUnknown:  p.Scan.Gate.AllowUnknown,
-		Trust:         p.Scan.Gate.Trusted,
-		MaxScanAge:    client.FormatHours(p.Scan.MaxAge),
-		Used:          p.Used,
+	policy := client.Policy{
+		Pattern:   p.Pattern,
+		Namespace: string(p.Namespace),
+		Retention: clientRetention(p.Retention),
+		Used:      p.Used,
 	}
+
+	stored := p.Fields()
+	for _, field := range policy.Fields() {
+		field.Load(stored[field.Name])
+	}
+	return policy
 }
 
 func (ps policies) listPolicies(_ context.Context, s *httpguard.Session, _ client.None) ([]client.Policy, error) {

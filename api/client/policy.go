@@ -3,15 +3,12 @@ package client
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"pier/internal/model"
 	"pier/internal/pattern"
-	"pier/internal/units"
 )
 
 // Policy sets rules for the repositories that match a pattern. If several policies match a repository, all their quotas
@@ -81,9 +78,6 @@ type Policy struct {
 	SwitchedOff []string `json:"-"`
 }
 
-// ExceptionRules names the rules that only make exceptions. Removing one never removes a protection or deletes a tag.
-var ExceptionRules = []string{"sparse-indexes", "fixable", "allow-unknown", "trust"}
-
 func (p *Policy) receiveEmpty(field string) error {
 	rule := ruleOf(field)
 
@@ -134,7 +128,7 @@ func (p Policy) Key() PolicyKey { return PolicyKey{Pattern: p.Pattern, Namespace
 
 // NeedsAccessControl reports whether the policy sets a rule that has no effect while everyone may push.
 func (p Policy) NeedsAccessControl() bool {
-	return len(p.Signers) > 0 || len(p.SignedTags) > 0 || len(p.ScannedTags) > 0
+	return slices.ContainsFunc(p.Fields(), func(field RuleField) bool { return field.Is(Guard) && field.IsSet() })
 }
 
 // AppliedPoliciesRequest asks which policies apply to a repository.
@@ -153,13 +147,6 @@ type PolicyTest struct {
 	Remove bool `json:"remove,omitempty"`
 	// WithoutLists names in-use lists to disregard, as if they had been removed.
 	WithoutLists []string `json:"without_lists,omitempty"`
-}
-
-// RuleNames lists the names of all policy rules, in display order.
-var RuleNames = []string{
-	"undo", "keep-untagged", "immutable", "quota", "keep-last", "keep-versions", "keep-used", "keep-tags",
-	"sparse-indexes", "signers", "signed-tags", "scanned-tags", "fail-on", "fixable", "allow-unknown", "trust",
-	"max-scan-age",
 }
 
 // Rule is one rule of a policy, formatted for display.
@@ -208,29 +195,11 @@ func (r Rule) String() string { return r.Name + " " + r.Value() }
 func RulesOf(policies ...Policy) []Rule {
 	rules := []Rule{}
 	for _, p := range policies {
-		add := func(name string, set bool, values ...string) {
-			if set {
-				rules = append(rules, Rule{Name: name, Values: values, Pattern: p.Pattern, Namespace: p.Namespace})
+		for _, field := range p.Fields() {
+			if field.IsSet() {
+				rules = append(rules, Rule{Name: field.Name, Values: field.texts(), Pattern: p.Pattern, Namespace: p.Namespace})
 			}
 		}
-
-		add("undo", p.Undo != "", p.Undo)
-		add("keep-untagged", p.KeepUntagged != "", p.KeepUntagged)
-		add("immutable", len(p.Immutable) > 0, p.Immutable...)
-		add("quota", p.Quota > 0, units.FormatSize(p.Quota))
-		add("keep-last", p.KeepLast > 0, strconv.Itoa(p.KeepLast))
-		add("keep-versions", p.KeepVersions > 0, strconv.Itoa(p.KeepVersions))
-		add("keep-used", p.KeepUsed != "", p.KeepUsed)
-		add("keep-tags", len(p.KeepTags) > 0, p.KeepTags...)
-		add("sparse-indexes", p.SparseIndexes, "allowed")
-		add("signers", len(p.Signers) > 0, p.Signers...)
-		add("signed-tags", len(p.SignedTags) > 0, p.SignedTags...)
-		add("scanned-tags", len(p.ScannedTags) > 0, p.ScannedTags...)
-		add("fail-on", p.FailOn != "", p.FailOn)
-		add("fixable", p.Fixable, "yes")
-		add("allow-unknown", p.AllowUnknown, "yes")
-		add("trust", len(p.Trust) > 0, p.Trust...)
-		add("max-scan-age", p.MaxScanAge != "", p.MaxScanAge)
 
 		for _, scoped := range p.Retention {
 			parts := RulesOf(scoped.Unscoped())
@@ -425,65 +394,3 @@ var (
 		Read:  true,
 	}
 )
-
-// Hours returns Undo and KeepUsed in the form that the cluster stores: as whole hours, rounded down. A rule that isn't
-// set yields 0. Hours returns an error if a duration is invalid or shorter than an hour.
-func (p Policy) Hours() (undo, keepUsed uint32, err error) {
-	undo, err = parseHours("undo", p.Undo)
-	if err != nil {
-		return 0, 0, err
-	}
-
-	keepUsed, err = parseHours("keep-used", p.KeepUsed)
-	return undo, keepUsed, err
-}
-
-// ScanHours is like Hours, for MaxScanAge.
-func (p Policy) ScanHours() (uint32, error) { return parseHours("max-scan-age", p.MaxScanAge) }
-
-// Forever is the value of Policy.KeepUntagged that sets no limit, and ForeverHours is its stored form.
-const (
-	Forever      = "forever"
-	ForeverHours = math.MaxUint32
-)
-
-// UntaggedHours is like Hours, for KeepUntagged.
-func (p Policy) UntaggedHours() (uint32, error) {
-	if p.KeepUntagged == Forever {
-		return ForeverHours, nil
-	}
-
-	hours, err := parseHours("keep-untagged", p.KeepUntagged)
-	if err != nil {
-		const want = "want forever, or a duration of at least 1h, such as 30d"
-		return 0, model.Blamef("keep-untagged", fmt.Errorf("keep-untagged %q: %s", p.KeepUntagged, want), want)
-	}
-	return hours, nil
-}
-
-func parseHours(rule, text string) (uint32, error) {
-	if text == "" {
-		return 0, nil
-	}
-
-	duration, err := units.ParseDuration(text)
-	if err != nil || duration < time.Hour {
-		return 0, model.Blamef(rule, fmt.Errorf("%s %q: want a duration of at least 1h, such as 24h or 14d", rule, text),
-			"want a duration of at least 1h, such as 24h or 14d")
-	}
-
-	return uint32(duration / time.Hour), nil
-}
-
-// FormatHours formats a number of hours as a duration string for a rule such as Policy.Undo. It returns an empty
-// string for 0, and Forever for ForeverHours.
-func FormatHours(hours uint32) string {
-	switch hours {
-	case 0:
-		return ""
-	case ForeverHours:
-		return Forever
-	}
-
-	return units.FormatDuration(time.Duration(hours) * time.Hour)
-}

@@ -16,8 +16,8 @@ var ExplainUntagged = Call[AppliedPoliciesRequest, UntaggedRule]{
 
 // LimitSince returns the rule's period if that is shorter than the period of an earlier rule, and otherwise "".
 func (r UntaggedRule) LimitSince(earlier UntaggedRule) string {
-	before, _ := Policy{KeepUntagged: earlier.Period}.UntaggedHours()
-	after, _ := Policy{KeepUntagged: r.Period}.UntaggedHours()
+	before, _ := RuleField{Value: &earlier.Period, Traits: Endless}.Hours()
+	after, _ := RuleField{Value: &r.Period, Traits: Endless}.Hours()
 
 	if after < before {
 		return r.Period

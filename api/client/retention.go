@@ -32,9 +32,6 @@ func (*RetentionRule) receiveEmpty(field string) error {
 	return nil
 }
 
-// KeepNames lists those of the RuleNames that make up a retention rule.
-var KeepNames = []string{"keep-last", "keep-versions", "keep-used", "keep-tags"}
-
 // RemoveRetentionRule returns the entry of a request's Retention that removes the rule for some tags.
 func RemoveRetentionRule(tags []string) RetentionRule {
 	return RetentionRule{Tags: tags, Unset: KeepNames}

@@ -240,41 +240,11 @@ func fallbackNotice(upstreams ...string) html.Notice {
 // parsePolicy converts a form into a policy change. An empty field removes its rule, and an absent field leaves its
 // rule unchanged. A form with the field "tags" changes only the retention rule for those tags.
 func parsePolicy(form url.Values) (client.Policy, error) {
-	keepLast, err := parseCount(form, "keep-last")
-	if err != nil {
-		return client.Policy{}, err
-	}
-
-	keepVersions, err := parseCount(form, "keep-versions")
-	if err != nil {
-		return client.Policy{}, err
-	}
-
-	quota, err := parseSize(form, "quota")
-	if err != nil {
-		return client.Policy{}, err
-	}
-
-	policy := client.Policy{
-		Pattern:       form.Get("pattern"),
-		Namespace:     form.Get("namespace"),
-		Undo:          form.Get("undo"),
-		KeepUntagged:  form.Get("keep-untagged"),
-		Quota:         quota,
-		Immutable:     splitNames(form.Get("immutable")),
-		KeepLast:      keepLast,
-		KeepVersions:  keepVersions,
-		KeepUsed:      form.Get("keep-used"),
-		KeepTags:      splitNames(form.Get("keep-tags")),
-		SparseIndexes: form.Get("sparse-indexes") != "",
-		Signers:       splitNames(form.Get("signers")),
-		SignedTags:    splitNames(form.Get("signed-tags")),
-		ScannedTags:   splitNames(form.Get("scanned-tags")),
-		FailOn:        form.Get("fail-on"),
-		Fixable:       form.Get("fixable") != "",
-		AllowUnknown:  form.Get("allow-unknown") != "",
-		Trust:         splitNames(form.Get("trust")),
-		MaxScanAge:    form.Get("max-scan-age"),
+	policy := client.Policy{Pattern: form.Get("pattern"), Namespace: form.Get("namespace")}
+	for _, field := range policy.Fields() {
+		if err := parseRule(form, field); err != nil {
+			return client.Policy{}, err
+		}
 	}
 
 	for _, name := range ruleFields(form) {
@@ -288,6 +258,23 @@ func parsePolicy(form url.Values) (client.Policy, error) {
 		policy = client.Policy{Pattern: policy.Pattern, Namespace: policy.Namespace, Retention: []client.RetentionRule{rule}}
 	}
 	return policy, nil
+}
+
+// parseRule stores the value of a form field in its rule.
+func parseRule(form url.Values, field client.RuleField) (err error) {
+	switch value := field.Value.(type) {
+	case *string:
+		*value = form.Get(field.Name)
+	case *[]string:
+		*value = splitNames(form.Get(field.Name))
+	case *bool:
+		*value = form.Get(field.Name) != ""
+	case *int:
+		*value, err = parseCount(form, field.Name)
+	case *int64:
+		*value, err = parseSize(form, field.Name)
+	}
+	return err
 }
 
 // parseCount reads a positive number from a form field. It returns 0 if the field is empty.

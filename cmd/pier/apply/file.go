@@ -269,17 +269,24 @@ func decodeField(n *yaml.Node, v reflect.Value, key string, line int) error {
 // neverEmpty lists the keys of each type that must have a value if they are present. Pier would take an empty value for
 // an omitted key, which means something else: `require_groups: []` would admit everyone, and `quota: 0` any size.
 var neverEmpty = map[reflect.Type][]string{
-	reflect.TypeFor[File]():               {"namespace"},
-	reflect.TypeFor[client.OwnerLimits](): {"robot_lifetime"},
-	reflect.TypeFor[Robot]():              {"expires", "secret_file"},
-	reflect.TypeFor[provider]():           {"require_groups"},
-	reflect.TypeFor[client.Policy](): {
-		"undo", "keep_untagged", "immutable", "quota", "keep_last", "keep_versions", "keep_used", "keep_tags", "retention",
-		"signers", "signed_tags", "scanned_tags", "fail_on", "max_scan_age",
-	},
-	reflect.TypeFor[client.RetentionRule]():    {"keep_last", "keep_versions", "keep_used", "keep_tags"},
+	reflect.TypeFor[File]():                    {"namespace"},
+	reflect.TypeFor[client.OwnerLimits]():      {"robot_lifetime"},
+	reflect.TypeFor[Robot]():                   {"expires", "secret_file"},
+	reflect.TypeFor[provider]():                {"require_groups"},
+	reflect.TypeFor[client.Policy]():           append(keysOfRules(client.RuleNames), "retention"),
+	reflect.TypeFor[client.RetentionRule]():    keysOfRules(client.KeepNames),
 	reflect.TypeFor[client.UpstreamSettings](): {"as", "allow", "tags", "platform"},
 	reflect.TypeFor[Webhook]():                 {"secret_file", "repositories", "tags", "types"},
+}
+
+// keysOfRules returns the keys of policy rules. It leaves out the exceptions, which an empty value switches off.
+func keysOfRules(rules []string) (keys []string) {
+	for _, rule := range rules {
+		if !slices.Contains(client.ExceptionRules, rule) {
+			keys = append(keys, strings.ReplaceAll(rule, "-", "_"))
+		}
+	}
+	return keys
 }
 
 // checkNotEmpty returns an error if a key that neverEmpty lists for an entry's type is zero, blank or an empty list.

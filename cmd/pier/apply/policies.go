@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -66,25 +67,19 @@ func (p *planner) policies(ctx context.Context) []Change {
 // normalizePolicy formats the durations and the retention rules as the cluster does, so that another spelling isn't a
 // difference.
 func normalizePolicy(policy client.Policy) (client.Policy, error) {
-	undo, keepUsed, err := policy.Hours()
-	if err != nil {
-		return client.Policy{}, err
-	}
-	policy.Undo = client.FormatHours(undo)
-	policy.KeepUsed = client.FormatHours(keepUsed)
+	for _, field := range policy.Fields() {
+		if !field.Is(client.Period) {
+			continue
+		}
 
-	keepUntagged, err := policy.UntaggedHours()
-	if err != nil {
-		return client.Policy{}, err
+		hours, err := field.Hours()
+		if err != nil {
+			return client.Policy{}, err
+		}
+		field.Load(&hours)
 	}
-	policy.KeepUntagged = client.FormatHours(keepUntagged)
 
-	maxScanAge, err := policy.ScanHours()
-	if err != nil {
-		return client.Policy{}, err
-	}
-	policy.MaxScanAge = client.FormatHours(maxScanAge)
-
+	var err error
 	policy.Retention, err = normalizeRetention(policy.Retention)
 	return policy, err
 }
@@ -149,29 +144,13 @@ func policyRequest(from, to client.Policy) client.Policy {
 	request.Unset = missing(ruleNames(from), ruleNames(to))
 	request.Retention = retentionRequest(from.Retention, to.Retention)
 
-	// The cluster would check unchanged signature and scan rules again, and refuse them while access control is off.
-	if slices.Equal(from.Signers, to.Signers) {
-		request.Signers = nil
-	}
-	if slices.Equal(from.SignedTags, to.SignedTags) {
-		request.SignedTags = nil
-	}
-	if slices.Equal(from.ScannedTags, to.ScannedTags) {
-		request.ScannedTags = nil
-	}
-
-	// It would also refuse a namespace's unchanged limit that is looser than one that administrators have set since.
-	if to.Namespace != "" && from.Undo == to.Undo {
-		request.Undo = ""
-	}
-	if to.Namespace != "" && from.KeepUntagged == to.KeepUntagged {
-		request.KeepUntagged = ""
-	}
-	if to.Namespace != "" && from.Quota == to.Quota {
-		request.Quota = 0
-	}
-	if to.Namespace != "" && from.MaxScanAge == to.MaxScanAge {
-		request.MaxScanAge = ""
+	// The cluster would check an unchanged guard again, and refuse it while access control is off. It would also refuse
+	// a namespace's unchanged limit that is looser than one that administrators have set since.
+	for _, field := range request.Fields() {
+		mayBeRefused := field.Is(client.Guard) || (field.Is(client.Limit) && to.Namespace != "")
+		if mayBeRefused && reflect.DeepEqual(field.Value, from.Field(field.Name).Value) {
+			reflect.ValueOf(field.Value).Elem().SetZero()
+		}
 	}
 
 	return request
@@ -201,9 +180,9 @@ func (p *planner) checkPolicy(policy client.Policy, signers map[string]client.Si
 		}
 	}
 
-	allowsSparse := func(p client.Policy) bool { return p.SparseIndexes }
-	err := policy.CheckSwitchedOff(policies.source(policy.Pattern, hasGate), policies.source(policy.Pattern, allowsSparse))
-	if err != nil {
+	gate := policies.source(policy.Pattern, hasGate)
+	sparse := policies.source(policy.Pattern, sets("sparse-indexes"))
+	if err := policy.CheckSwitchedOff(gate, sparse); err != nil {
 		return err
 	}
 
@@ -224,14 +203,13 @@ func (p *planner) checkPolicy(policy client.Policy, signers map[string]client.Si
 
 // checkLists validates the pattern and the lists of a policy, including those that forecast leaves out.
 func checkLists(policy client.Policy) error {
-	return fsm.Policy{
-		Pattern:    policy.Pattern,
-		Immutable:  pattern.NewTagList(policy.Immutable...),
-		KeepTags:   pattern.NewTagList(policy.KeepTags...),
-		Signers:    policy.Signers,
-		SignedTags: pattern.NewTagList(policy.SignedTags...),
-		Scan:       fsm.ScanPolicy{Gate: fsm.ScanGate{Tags: pattern.NewTagList(policy.ScannedTags...)}},
-	}.Check()
+	lists := fsm.Policy{Pattern: policy.Pattern}
+	for _, field := range policy.Fields() {
+		if _, isList := field.Value.(*[]string); isList {
+			_ = field.Store(lists.Fields()[field.Name]) // Only a period can fail.
+		}
+	}
+	return lists.Check()
 }
 
 // forecast sends a policy to the cluster as a dry run, which validates it. If the policy would delete tags or

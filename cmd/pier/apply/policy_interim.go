@@ -17,19 +17,20 @@ type policySet map[string]client.Policy
 // ruleTest reports whether a policy sets a certain rule.
 type ruleTest func(client.Policy) bool
 
+// sets returns the test for the rule with the given name.
+func sets(rule string) ruleTest {
+	return func(p client.Policy) bool { return p.Field(rule).IsSet() }
+}
+
 func hasImmutable(p client.Policy) bool  { return len(p.Immutable) > 0 }
 func hasSigners(p client.Policy) bool    { return len(p.Signers) > 0 }
 func hasSignedTags(p client.Policy) bool { return len(p.SignedTags) > 0 }
 func hasGate(p client.Policy) bool       { return len(p.ScannedTags) > 0 }
-func hasScanAge(p client.Policy) bool    { return p.MaxScanAge != "" }
-func hasUndo(p client.Policy) bool       { return p.Undo != "" }
-
-func hasKeepUntagged(p client.Policy) bool { return p.KeepUntagged != "" }
 
 func hasRetention(p client.Policy) bool { return hasRuleForAllTags(p) || len(p.Retention) > 0 }
 
 func hasRuleForAllTags(p client.Policy) bool {
-	return p.KeepLast > 0 || p.KeepVersions > 0 || p.KeepUsed != "" || len(p.KeepTags) > 0
+	return slices.ContainsFunc(client.KeepNames, func(rule string) bool { return p.Field(rule).IsSet() })
 }
 
 // source returns the policy from which the repositories of a pattern get a rule, or an empty policy if none sets it.
@@ -89,7 +90,7 @@ func (t policyTransition) interim(pattern string) (client.Policy, error) {
 	interim.SignedTags = unionOfTags(before.SignedTags, after.SignedTags)
 
 	t.setInterimGate(&interim)
-	interim.MaxScanAge, err = shorterScanAge(t.sources(pattern, hasScanAge))
+	interim.MaxScanAge, err = shorterScanAge(t.sources(pattern, sets("max-scan-age")))
 	if err != nil {
 		return client.Policy{}, err
 	}
@@ -100,29 +101,29 @@ func (t policyTransition) interim(pattern string) (client.Policy, error) {
 		defaultUndo = 0
 	}
 
-	interim.Undo, err = t.interimPeriod(pattern, hasUndo, undoHours, defaultUndo)
+	interim.Undo, err = t.interimPeriod(pattern, "undo", defaultUndo)
 	if err != nil {
 		return client.Policy{}, err
 	}
 
-	interim.KeepUntagged, err = t.interimPeriod(pattern, hasKeepUntagged, client.Policy.UntaggedHours, fsm.KeepForever)
+	interim.KeepUntagged, err = t.interimPeriod(pattern, "keep-untagged", fsm.KeepForever)
 	return interim, err
 }
 
-func undoHours(p client.Policy) (uint32, error) {
-	undo, _, err := p.Hours()
-	return undo, err
+// hoursOf returns the period that a rule has in each of two policies, or 0 where it isn't set.
+func hoursOf(rule string, a, b client.Policy) (hoursA, hoursB uint32, err error) {
+	hoursA, errA := a.Field(rule).Hours()
+	hoursB, errB := b.Field(rule).Hours()
+	return hoursA, hoursB, errors.Join(errA, errB)
 }
 
 // interimPeriod returns the longer one of a pattern's old and new period. A period that no policy sets counts as
 // byDefault hours.
-func (t policyTransition) interimPeriod(
-	pattern string, has ruleTest, hoursOf func(client.Policy) (uint32, error), byDefault uint32,
-) (string, error) {
+func (t policyTransition) interimPeriod(pattern, rule string, byDefault uint32) (string, error) {
+	has := sets(rule)
 	before, after := t.sources(pattern, has)
-	oldHours, oldErr := hoursOf(before)
-	newHours, newErr := hoursOf(after)
-	if err := errors.Join(oldErr, newErr); err != nil {
+	oldHours, newHours, err := hoursOf(rule, before, after)
+	if err != nil {
 		return "", err
 	}
 
@@ -156,14 +157,13 @@ func (t policyTransition) setInterimGate(interim *client.Policy) {
 
 // shorterScanAge returns the stricter max_scan_age of two policies, which is empty if that is the default.
 func shorterScanAge(a, b client.Policy) (string, error) {
-	ageA, errA := a.ScanHours()
-	ageB, errB := b.ScanHours()
+	ageA, ageB, err := hoursOf("max-scan-age", a, b)
 
 	shorter := ageB
 	if cmp.Or(ageA, fsm.DefaultMaxScanAge) < cmp.Or(ageB, fsm.DefaultMaxScanAge) {
 		shorter = ageA
 	}
-	return client.FormatHours(shorter), errors.Join(errA, errB)
+	return client.FormatHours(shorter), err
 }
 
 // interimRetention returns retention rules that keep every tag that the old or the new rules keep.
@@ -189,22 +189,14 @@ func (t policyTransition) interimRetention(pattern string) (client.Policy, error
 		return client.Policy{KeepTags: []string{"*"}, Retention: after.Retention}, nil
 	}
 
-	keepUsed, err := longerKeepUsed(before, after)
+	oldHours, newHours, err := hoursOf("keep-used", before, after)
 	return client.Policy{
 		KeepLast:     max(before.KeepLast, after.KeepLast),
 		KeepVersions: max(before.KeepVersions, after.KeepVersions),
-		KeepUsed:     keepUsed,
+		KeepUsed:     client.FormatHours(max(oldHours, newHours)),
 		KeepTags:     unionOfTags(before.KeepTags, after.KeepTags),
 		Retention:    after.Retention,
 	}, err
-}
-
-// longerKeepUsed returns the longer keep_used period of two policies.
-func longerKeepUsed(a, b client.Policy) (string, error) {
-	_, keepUsedA, errA := a.Hours()
-	_, keepUsedB, errB := b.Hours()
-
-	return client.FormatHours(max(keepUsedA, keepUsedB)), errors.Join(errA, errB)
 }
 
 // unionOfTags returns a list of tag patterns that matches at least the tags that a or b matches. It keeps only the

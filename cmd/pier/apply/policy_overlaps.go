@@ -52,8 +52,8 @@ func (t policyTransition) untaggedHours(managed policySet, name string, unmanage
 	var matching []fsm.PolicyUse
 	add := func(policy client.Policy, namespace pattern.Namespace) {
 		// An invalid duration is reported with its own policy.
-		undo, _ := undoHours(policy)
-		keepUntagged, _ := policy.UntaggedHours()
+		undo, _ := policy.Field("undo").Hours()
+		keepUntagged, _ := policy.Field("keep-untagged").Hours()
 
 		periods := fsm.Policy{Pattern: policy.Pattern, Namespace: namespace, Undo: undo, KeepUntagged: keepUntagged}
 		matching = append(matching, fsm.PolicyUse{Policy: periods})

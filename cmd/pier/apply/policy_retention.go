@@ -21,12 +21,12 @@ func normalizeRetention(rules []client.RetentionRule) ([]client.RetentionRule, e
 			return nil, fmt.Errorf("two retention rules have the tags %s; combine them", rule.Scope())
 		}
 
-		_, keepUsed, err := rule.Unscoped().Hours()
+		unscoped, err := normalizePolicy(rule.Unscoped())
 		if err != nil {
 			return nil, err
 		}
 
-		rule.KeepUsed = client.FormatHours(keepUsed)
+		rule.KeepUsed = unscoped.KeepUsed
 		rule.Tags = strings.Fields(rule.Scope())
 		normalized = append(normalized, rule)
 	}

@@ -1,7 +1,6 @@
 package policy
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,7 +13,6 @@ import (
 // policyFlags holds the flags of `pier policy set` and `pier policy test`. Each flag sets one rule of the policy.
 type policyFlags struct {
 	client.Policy
-	quota string
 	scope policyScope
 }
 
@@ -22,30 +20,20 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 	p.scope.add(cmd)
 
 	flags := cmd.Flags()
-	flags.StringVar(&p.Undo, "undo", "", "how long deleted images can be restored, such as 1d (default 14d)")
-	flags.StringVar(&p.KeepUntagged, "keep-untagged", "",
-		"how long to keep replaced images and those pushed by digest, such as 30d (default forever)")
-	flags.StringSliceVar(&p.Immutable, "immutable", nil,
-		"tags that can't be overwritten and that retention never deletes, such as 'v*'")
-	flags.StringVar(&p.quota, "quota", "", "maximum total size of the matching repositories, such as 500GiB")
-	flags.IntVar(&p.KeepLast, "keep-last", 0, "keep the tags of this many most recently pushed images")
-	flags.IntVar(&p.KeepVersions, "keep-versions", 0,
-		"keep this many of the highest release versions, going by tags such as 1.12 or v2.0.1")
-	flags.StringVar(&p.KeepUsed, "keep-used", "", "keep tags that were pushed or pulled within this time, such as 30d")
-	flags.StringSliceVar(&p.KeepTags, "keep-tags", nil, "keep the tags that match these patterns, such as 'release-*'")
-	flags.BoolVar(&p.SparseIndexes, "sparse-indexes", false,
-		"accept a multi-platform index even if some of its platforms are missing")
-	flags.StringSliceVar(&p.Signers, "signers", nil, "serve only images that all these signers have signed")
-	flags.StringSliceVar(&p.SignedTags, "signed-tags", nil, "tags that may point only at signed images, such as 'v*'")
-	flags.StringSliceVar(&p.ScannedTags, "scanned-tags", nil, "tags that need a recent, complete scan, such as 'v*'")
-	flags.StringVar(&p.FailOn, "fail-on", "",
-		"lowest severity that --scanned-tags refuses: critical, high, medium, low or unknown")
-	flags.BoolVar(&p.Fixable, "fixable", false, "with --scanned-tags, ignore the findings that have no fix")
-	flags.BoolVar(&p.AllowUnknown, "allow-unknown", false,
-		"with --scanned-tags, accept images that the scanner couldn't assess")
-	flags.StringSliceVar(&p.Trust, "trust", nil,
-		"with --scanned-tags, also honor the VEX statements of these accounts, or of upstream:NAME")
-	flags.StringVar(&p.MaxScanAge, "max-scan-age", "", "how long a scan counts as recent, such as 3d (default 7d)")
+	for _, field := range p.Fields() {
+		switch value := field.Value.(type) {
+		case *string:
+			flags.StringVar(value, field.Name, "", field.Help)
+		case *[]string:
+			flags.StringSliceVar(value, field.Name, nil, field.Help)
+		case *bool:
+			flags.BoolVar(value, field.Name, false, field.Help)
+		case *int:
+			flags.IntVar(value, field.Name, 0, field.Help)
+		case *int64:
+			flags.String(field.Name, "", field.Help) // The request method parses the size.
+		}
+	}
 	cli.AllowEmpty(flags, client.RuleNames...) // The request method refuses them, and points to `pier policy unset`.
 }
 
@@ -54,38 +42,48 @@ func (p *policyFlags) add(cmd *cobra.Command) {
 func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy, error) {
 	p.Pattern = pattern
 
-	// Accept lists that are separated by spaces too, as `pier policy ls` prints them. A tag can't contain a space.
-	for _, list := range []*[]string{&p.Immutable, &p.KeepTags, &p.Signers, &p.SignedTags, &p.ScannedTags, &p.Trust} {
-		*list = strings.Fields(strings.Join(*list, " "))
-	}
-
-	if p.quota != "" {
-		n, err := units.ParseSizeLimit(p.quota)
-		if err != nil {
-			return p.Policy, cli.UsageError("--quota %s: want a size above zero, such as 500GiB", p.quota)
+	for _, field := range p.Fields() {
+		flag := cmd.Flag(field.Name)
+		if !flag.Changed {
+			continue
 		}
-		p.Quota = n
-	}
 
-	rules := client.RulesOf(p.Policy)
-	for _, name := range client.RuleNames {
-		hasValue := slices.ContainsFunc(rules, func(r client.Rule) bool { return r.Name == name })
-		if hasValue || !cmd.Flags().Changed(name) {
+		if err := parseFlag(field, flag.Value.String()); err != nil {
+			return p.Policy, err
+		}
+		if field.IsSet() {
 			continue
 		}
 
 		// A flag such as --fixable=false can't be the result of an unset variable, so it does remove the rule.
-		if cmd.Flags().Lookup(name).Value.Type() == "bool" {
-			p.Unset = append(p.Unset, name)
-			p.SwitchedOff = append(p.SwitchedOff, name)
+		if _, isSwitch := field.Value.(*bool); isSwitch {
+			p.Unset = append(p.Unset, field.Name)
+			p.SwitchedOff = append(p.SwitchedOff, field.Name)
 			continue
 		}
 
 		return p.Policy, cli.UsageError("--%s can't be empty or zero; to remove the rule, run `pier policy unset '%s' %s`",
-			name, pattern, name)
+			field.Name, pattern, field.Name)
 	}
 
 	return p.scope.narrow(cmd, p.Policy)
+}
+
+// parseFlag completes the value of a rule whose flag has the given text.
+func parseFlag(field client.RuleField, text string) error {
+	// Accept lists that are separated by spaces too, as `pier policy ls` prints them. A tag can't contain a space.
+	if list, isList := field.Value.(*[]string); isList {
+		*list = strings.Fields(strings.Join(*list, " "))
+	}
+
+	if size, isSize := field.Value.(*int64); isSize && text != "" {
+		bytes, err := units.ParseSizeLimit(text)
+		if err != nil {
+			return cli.UsageError("--%s %s: want a size above zero, such as 500GiB", field.Name, text)
+		}
+		*size = bytes
+	}
+	return nil
 }
 
 const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n" +
