@@ -9,7 +9,8 @@
 // The package keeps these invariants:
 //   - Blobs are streamed, except for the small ones that relayUpload buffers. Manifests, which are at most 4 MiB, are
 //     read into memory.
-//   - Content that has a digest is sent unchanged. It is never compressed, and the client is never redirected.
+//   - Content that has a digest is sent unchanged. It is never compressed, and only a blob in the bucket may be
+//     answered with a redirect (blobs_send.go).
 //   - An upload belongs to the node that started it, which is called its owner. The upload's ID contains the owner's
 //     ID, so that other nodes can relay requests to the owner (relay.go).
 package registry

@@ -59,6 +59,16 @@ func requestedRanges(header http.Header, blob model.Blob) ([]blobsync.Range, err
 	return ranges, nil
 }
 
+// refuseRanges turns an error of requestedRanges into the handler's error. size is that of the whole blob.
+func refuseRanges(w http.ResponseWriter, err error, size int64) error {
+	if !errors.Is(err, errUnsatisfiable) {
+		return err
+	}
+
+	w.Header().Set("Content-Range", fmt.Sprintf("bytes */%d", size))
+	return apierr.New(416, apierr.RangeInvalid, "the range is outside this content, which has %d bytes", size)
+}
+
 // parseRanges parses a list such as "0-9,500-,-5". It leaves out the ranges that begin beyond the end of the blob.
 func parseRanges(list string, size int64) (ranges []blobsync.Range, isSatisfiable bool) {
 	hasSkipped := false

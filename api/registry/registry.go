@@ -32,6 +32,12 @@ const (
 	maxWaiting = 4096
 )
 
+const (
+	typeBytes     = "application/octet-stream"
+	headerDigest  = "Docker-Content-Digest"
+	headerSubject = "OCI-Subject"
+)
+
 // base holds the dependencies that all handlers share.
 type base struct {
 	node   httpguard.Node
@@ -339,4 +345,11 @@ func getRoot(w http.ResponseWriter, _ *http.Request, _ route, _ *httpguard.Sessi
 // reserveMemory reserves n bytes of memory for a request, waiting if necessary. The caller must release the permit.
 func (h *base) reserveMemory(ctx context.Context, s *httpguard.Session, n int64) (*limits.Permit, error) {
 	return h.memory.Acquire(ctx, s.Request.Source, n, s.Request)
+}
+
+// accepted responds with status 202 and no body.
+func accepted(w http.ResponseWriter) error {
+	w.Header().Set("Content-Length", "0")
+	w.WriteHeader(http.StatusAccepted)
+	return nil
 }

@@ -285,3 +285,10 @@ func (h *uploads) explainOffset(
 	h.describe(w, r, repo, up)
 	return apierr.New(416, apierr.UploadInvalid, "the upload has %d bytes; the next chunk must start there", up.Size())
 }
+
+// parseOffset parses a non-negative decimal number. It caps the result at 2^62-1, so that callers can add to it without
+// an overflow.
+func parseOffset(s string) (int64, bool) {
+	n, err := strconv.ParseUint(s, 10, 62)
+	return int64(n), err == nil || errors.Is(err, strconv.ErrRange)
+}
