@@ -6,7 +6,7 @@
 //
 // To follow a push, read Blobs.StartUpload, Upload.Commit and Manifests.Put. To follow a pull, read Manifests.Resolve
 // and Blobs.Open. Repositories changes tags and repositories that are already stored, Signers manages public keys, and
-// Catalog answers the queries behind lists and web pages.
+// Catalog answers the queries behind lists and web pages. Images.Describe reads what is shown about one image.
 //
 // Pushes, pulls and changes take a propose.Caller, which has already been authorized by the code that created it.
 // Package propose repeats the authorization when permissions change, so no change is based on outdated permissions.

@@ -5,16 +5,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
-
-	"github.com/opencontainers/go-digest"
 
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
 	"pier/images/report"
@@ -67,7 +63,7 @@ func (rs Repositories) inspectImage(
 		return client.Image{}, err
 	}
 
-	rs.addContents(ctx, &image, info, in.Platform)
+	rs.addContents(ctx, &image, images.Reference{Repo: repo, Digest: d}, in.Platform)
 	if in.Platform != "" && in.Platform != image.Platform {
 		return client.Image{}, apierr.New(404, apierr.ManifestUnknown, "the image has no platform %.80q here; it has %s",
 			in.Platform, cmp.Or(strings.Join(image.Platforms, ", "), "none"))
@@ -77,84 +73,59 @@ func (rs Repositories) inspectImage(
 }
 
 // addContents adds an image's attachments, and the details of one of its platforms.
-func (rs Repositories) addContents(ctx context.Context, image *client.Image, info fsm.ManifestInfo, platform string) {
-	repo := oci.Repo(image.Repository)
-	ctx = inspect.WithBudget(ctx)
-	inspection := rs.images.Inspector.Inspect(ctx, repo)
-	display := inspection.ForDisplay()
-
-	manifest := display.Manifest(info.Digest, inspect.MaxShownManifest)
-	kind := display.Kind(info.Digest, manifest)
-	image.Kind = string(kind)
-	image.Annotations = manifest.Annotations
-
-	attachments, err := inspection.Attachments(info.Digest)
-	image.Attachments = convertAll(attachments, func(a inspect.Attachment) client.ImageAttachment {
-		return client.ImageAttachment{
-			Kind:      a.Kind,
-			Type:      a.Type,
-			Digest:    a.ShownDigest().String(),
-			Platform:  a.Platform,
-			Inherited: a.Borrowed,
-		}
-	})
-	if err != nil {
-		image.Omitted = append(image.Omitted, "the image may have more attachments; the referrers API lists all")
-	}
-
-	selected := display.Select(manifest, platform)
-	image.Platform = selected.Platform.Name
-	image.Platforms = inspect.PresentNames(selected.Platforms, math.MaxInt)
-
-	if kind != inspect.KindImage {
-		selected.Manifest = addArtifact(image, display, info.Digest, manifest, selected)
-	}
-
-	ctx, cancel := context.WithTimeout(ctx, platformsTimeout)
+func (rs Repositories) addContents(ctx context.Context, image *client.Image, ref images.Reference, platform string) {
+	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), platformsTimeout)
 	defer cancel()
 
-	var config inspect.Config
-	if selected.Manifest.Config.Digest == "" {
-		image.Omitted = append(image.Omitted, "no layers are shown: no platform is stored, or its manifest is too large")
-	} else if selected.Manifest.Kind() == inspect.KindImage {
-		config = display.Config(ctx, selected.Manifest, inspect.MaxShownConfig)
-		if config.OS == "" {
-			image.Omitted = append(image.Omitted, "the configuration is incomplete, too large, or unavailable now")
-		}
+	described := rs.images.Describe(ctx, ref, images.DescribeOptions{Platform: platform})
+	image.Kind = string(described.Kind)
+	image.ArtifactType = described.Type
+	image.Annotations = described.Manifest.Annotations
+	image.Platform = described.Platform.Name
+	image.Platforms = described.Platforms
+	image.Created = described.Created
+	image.Attachments = convertAll(described.Attachments, clientAttachment)
+	image.Omitted = append(image.Omitted, omissionsOf(described)...)
+	addConfiguration(image, described.Selected, described.Config)
+
+	if rs.images.Inspector.Inspect(ctx, ref.Repo).IsArtifact(ref.Digest) {
+		return
 	}
 
-	if !inspection.IsArtifact(info.Digest) {
-		if platform == "" {
-			selected.Platform.Digest = "" // The verdict covers all platforms, unless the caller has asked for one.
-		}
-
-		covered := report.Selection{Repo: repo, Image: info.Digest, Platform: selected.Platform.Digest}
-		rs.addFindings(ctx, image, covered)
+	// The verdict covers all platforms, unless the caller has asked for one.
+	covered := report.Selection{Repo: ref.Repo, Image: ref.Digest}
+	if platform != "" {
+		covered.Platform = described.Platform.Digest
 	}
-
-	addConfiguration(image, selected.Manifest, config)
+	rs.addFindings(ctx, image, covered)
 }
 
-// addArtifact adds the type of an artifact, and returns a manifest with the files to list. For an index without
-// platforms, those are the files of all its entries.
-func addArtifact(
-	image *client.Image, display inspect.Display, d digest.Digest, manifest inspect.Manifest, selected inspect.Selection,
-) inspect.Manifest {
-	if selected.Manifest.Config.Digest != "" {
-		image.ArtifactType = cmp.Or(manifest.ArtifactType, selected.Manifest.Type(""))
-		return selected.Manifest
+func clientAttachment(a inspect.Attachment) client.ImageAttachment {
+	return client.ImageAttachment{
+		Kind:      a.Kind,
+		Type:      a.Type,
+		Digest:    a.ShownDigest().String(),
+		Platform:  a.Platform,
+		Inherited: a.Borrowed,
+	}
+}
+
+// omissionsOf says what a description lacks.
+func omissionsOf(described images.Description) (omitted []string) {
+	if described.MoreAttachments {
+		omitted = append(omitted, "the image may have more attachments; the referrers API lists all")
+	}
+	if described.MoreFiles {
+		omitted = append(omitted, "the artifact has more files than are shown")
 	}
 
-	artifact := display.Artifact(d, manifest, inspect.MaxShownManifest)
-	image.ArtifactType = artifact.Type
-	if len(artifact.Parts) == 0 || len(manifest.Manifests) == 0 {
-		return inspect.Manifest{}
+	if described.Selected.Config.Digest == "" {
+		return append(omitted, "no layers are shown: no platform is stored, or its manifest is too large")
 	}
-
-	if artifact.IsPartial {
-		image.Omitted = append(image.Omitted, "the artifact has more files than are shown")
+	if described.Selected.Kind() == inspect.KindImage && described.Config.OS == "" {
+		omitted = append(omitted, "the configuration is incomplete, too large, or unavailable now")
 	}
-	return inspect.Manifest{Config: artifact.Parts[0].Config, Layers: artifact.Layers()}
+	return omitted
 }
 
 // countFindings converts a summary, without its dismissed findings.
@@ -207,12 +178,6 @@ func (rs Repositories) addFindings(ctx context.Context, image *client.Image, cov
 
 // addConfiguration adds the layers and the configuration of one platform. The configuration may be empty.
 func addConfiguration(image *client.Image, manifest inspect.Manifest, config inspect.Config) {
-	if image.Platform == "" && config.IsKnown() {
-		image.Platform = config.Platform.String()
-		image.Platforms = []string{image.Platform}
-	}
-	image.Created = manifest.CreatedAt(config)
-
 	steps := manifest.Steps(config, max(len(manifest.Layers), pageSize))
 	steps = slices.DeleteFunc(steps, func(step inspect.Step) bool { return step.Layer.Digest == "" })
 	image.Layers = convertAll(steps, func(step inspect.Step) client.ImageLayer {

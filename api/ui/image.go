@@ -34,6 +34,7 @@ type imageViews struct {
 	gate       *images.Gate
 	signatures *images.Signatures
 	reports    *report.Reader
+	describe   func(context.Context, images.Reference, images.DescribeOptions) images.Description
 	isMirrored func(oci.Repo) bool
 	preview    func(context.Context, *httpguard.Session, client.PreviewRequest) (client.Preview, error)
 	outlook    func(context.Context, *httpguard.Session, oci.Repo, digest.Digest) (client.Outlook, error)
@@ -149,53 +150,48 @@ func (im imageViews) heading(s *httpguard.Session, ref reference, info fsm.Manif
 // addContents adds the image's contents and attachments to the page. For a multi-platform index, the page shows only
 // the selected platform.
 func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *html.Image, info fsm.ManifestInfo) {
-	repo := oci.Repo(page.Repository)
-	inspection := im.inspector.Inspect(r.Context(), repo)
-	display := inspection.ForDisplay()
-	manifest := display.Manifest(info.Digest, inspect.MaxShownManifest)
-
-	page.Kind = html.Kind(display.Kind(info.Digest, manifest))
-	page.IsBuildCache = im.catalog.IsBuildCache(repo, info.Digest)
-	if subject := im.catalog.Subject(s, repo, info.Digest, manifest); subject != "" {
-		page.Subject = im.referenceTo(repo, subject)
-	}
-
-	selected := display.Select(manifest, r.URL.Query().Get("platform"))
-	page.Platform = selected.Platform.Name
-	page.Platforms = inspect.PresentNames(selected.Platforms, maxRows)
-	page.NoPlatform = len(manifest.Manifests) > 0 && selected.Platform.Digest == "" && !page.IsBuildCache
-
-	page.Bytes = im.inspector.SizeForDisplay(repo, info.Digest, info.ImageSize)
-	if platform, err := im.catalog.StatManifest(repo, selected.Platform.Digest); err == nil {
-		page.Bytes = platform.ImageSize
-	}
-
 	ctx, cancel := context.WithTimeout(r.Context(), detailTimeout)
 	defer cancel()
 
-	page.Signed = im.signed(ctx, images.Reference{Repo: repo, Tag: oci.Tag(page.Name), Digest: info.Digest})
-	page.Attachments, page.More = attachmentRows(inspection, info.Digest, selected.Platform.Digest)
+	repo := oci.Repo(page.Repository)
+	image := images.Reference{Repo: repo, Tag: oci.Tag(page.Name), Digest: info.Digest}
+	described := im.describe(ctx, image, images.DescribeOptions{Platform: r.URL.Query().Get("platform"), Signatures: true})
+
+	page.Kind = html.Kind(described.Kind)
+	page.IsBuildCache = im.catalog.IsBuildCache(repo, info.Digest)
+	page.Signed = signedOf(described.Signed)
+	page.Attachments, page.More = attachmentRows(described)
+	if subject := im.catalog.Subject(s, repo, info.Digest, described.Manifest); subject != "" {
+		page.Subject = im.referenceTo(repo, subject)
+	}
+
+	page.Platform = described.Platform.Name
+	page.Platforms = described.Platforms[:min(len(described.Platforms), maxRows)]
+	page.NoPlatform = len(described.Manifest.Manifests) > 0 && described.Platform.Digest == "" && !page.IsBuildCache
+
+	page.Bytes = im.inspector.SizeForDisplay(repo, info.Digest, info.ImageSize)
+	if platform, err := im.catalog.StatManifest(repo, described.Platform.Digest); err == nil {
+		page.Bytes = platform.ImageSize
+	}
 
 	switch {
 	case page.IsBuildCache:
-		addConfiguration(page, selected.Manifest, inspect.Config{})
+		addConfiguration(page, described)
 	case page.Kind == html.KindImage:
-		page.Annotations = annotationsOf(manifest, selected.Manifest)
-		addConfiguration(page, selected.Manifest, display.Config(ctx, selected.Manifest, inspect.MaxShownConfig))
-		page.Reports = im.imageReports(ctx, r.URL.Query(), repo, info.Digest, selected.Platform)
+		page.Annotations = annotationsOf(described.Manifest, described.Selected)
+		addConfiguration(page, described)
+		page.Reports = im.imageReports(ctx, r.URL.Query(), repo, info.Digest, described.Platform)
 		offerDismissal(s, page.Reports)
 	default:
 		from, _ := strconv.ParseUint(r.URL.Query().Get("from"), 10, 24)
-		page.Artifact = im.artifact(ctx, repo, info, manifest, int(from))
-
-		artifact := display.Artifact(info.Digest, manifest, inspect.MaxShownManifest)
-		page.Artifact.Files, page.Artifact.MoreFiles = im.files(ctx, repo, artifact)
-		page.ORASPullsAll = artifact.ORASPullsAll()
-		page.Type = artifact.Type
+		page.Artifact = im.artifact(ctx, repo, info, described.Manifest, int(from))
+		page.Artifact.Files, page.Artifact.MoreFiles = im.files(ctx, repo, described.Artifact)
+		page.ORASPullsAll = described.Artifact.ORASPullsAll()
+		page.Type = described.Artifact.Type
 	}
 
 	if page.Platform == "" && page.Type == "" {
-		page.Type = selected.Manifest.Type(info.MediaType)
+		page.Type = described.Selected.Type(info.MediaType)
 	}
 }
 
@@ -241,19 +237,15 @@ func (im imageViews) compareWithPrevious(ctx context.Context, page *html.Image, 
 }
 
 // addConfiguration adds the layers and the configuration of one platform to the page. The configuration may be empty.
-func addConfiguration(page *html.Image, manifest inspect.Manifest, config inspect.Config) {
-	if page.Platform == "" && config.IsKnown() {
-		page.Platform = config.Platform.String()
-		page.Platforms = []string{page.Platform}
-	}
-	page.Created = manifest.CreatedAt(config)
+func addConfiguration(page *html.Image, described images.Description) {
+	page.Created = described.Created
 
-	for _, step := range manifest.Steps(config, maxRows) {
+	for _, step := range described.Selected.Steps(described.Config, maxRows) {
 		layer := html.Layer{Command: step.Instruction, Digest: step.Layer.Digest.String(), Bytes: step.Layer.Size}
 		page.Layers = append(page.Layers, layer)
 	}
 
-	runtime := config.Runtime
+	runtime := described.Config.Runtime
 	facts := []html.Fact{
 		{Name: "Command", Value: strings.Join(slices.Concat(runtime.Entrypoint, runtime.Cmd), " ")},
 		{Name: "User", Value: runtime.User},

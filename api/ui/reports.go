@@ -11,6 +11,7 @@ import (
 
 	"pier/api/admin"
 	"pier/api/ui/html"
+	"pier/images"
 	"pier/images/inspect"
 	"pier/images/report"
 	"pier/internal/oci"
@@ -34,9 +35,9 @@ func (im imageViews) listedScan(ctx context.Context, repo oci.Repo, d digest.Dig
 }
 
 // attachmentRows lists the attachments of an image, without those of other platforms than the selected one, if any.
-func attachmentRows(inspection *inspect.Inspection, d, platform digest.Digest) (rows []html.Attachment, more bool) {
-	attachments, err := inspection.Attachments(d)
-	for _, a := range attachments {
+func attachmentRows(described images.Description) (rows []html.Attachment, more bool) {
+	platform := described.Platform.Digest
+	for _, a := range described.Attachments {
 		if platform != "" && a.Platform != "" && !a.AppliesTo(platform) {
 			continue
 		}
@@ -46,7 +47,7 @@ func attachmentRows(inspection *inspect.Inspection, d, platform digest.Digest) (
 
 		rows = append(rows, html.Attachment{Kind: a.Kind, Type: a.Type, Digest: a.ShownDigest().String()})
 	}
-	return rows, err != nil
+	return rows, described.MoreAttachments
 }
 
 // imageReports returns the findings and the documents of an image, or of one platform of an index. It previews the

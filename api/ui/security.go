@@ -70,7 +70,7 @@ func (p securityPages) overview(r *http.Request, s *httpguard.Session) (html.Bod
 	for _, image := range listed {
 		row := p.row(image)
 		if page.Tab == "unsigned" {
-			row.Signed = p.images.signed(ctx, image.Reference)
+			row.Signed = signedOf(p.images.signatures.Describe(ctx, image.Reference))
 		}
 		page.Rows = append(page.Rows, row)
 	}

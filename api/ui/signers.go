@@ -1,7 +1,6 @@
 package ui
 
 import (
-	"context"
 	"net/http"
 	"net/url"
 	"strings"
@@ -45,17 +44,12 @@ func (p signerPages) list(r *http.Request, s *httpguard.Session) (html.Signers, 
 	return page, nil
 }
 
-// signed verifies the signatures of an image. If they can't be read, the result says so, and the page is still shown.
-func (im imageViews) signed(ctx context.Context, image images.Reference) html.Signed {
-	// The policy comes first, because finding all other signers as well can use up the time.
-	missing, policyErr := im.signatures.MissingForPull(ctx, image)
-	verdict, err := im.signatures.Verify(ctx, image.Repo, image.Digest)
-
+func signedOf(signed images.Signed) html.Signed {
 	return html.Signed{
-		Signers:     verdict.Signers,
-		UnknownKey:  verdict.UnknownKey,
-		NotVerified: verdict.NotVerified,
-		Missing:     missing,
-		Unread:      policyErr != nil || err != nil,
+		Signers:     signed.Signers,
+		UnknownKey:  signed.UnknownKey,
+		NotVerified: signed.NotVerified,
+		Missing:     signed.Missing,
+		Unread:      signed.Unread,
 	}
 }

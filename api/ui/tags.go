@@ -30,7 +30,7 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 		By:         tag.By,
 		Pulled:     tag.Pulled,
 		Platforms:  im.inspector.ForDisplay(ctx, repo).PlatformNames(ctx, tag.Digest),
-		Signed:     im.signed(ctx, images.Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest}),
+		Signed:     signedOf(im.signatures.Describe(ctx, images.Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest})),
 	}
 
 	row.Kind, row.ORASPullsAll = im.kind(ctx, repo, tag.Digest)

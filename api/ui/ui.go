@@ -114,6 +114,7 @@ func (p *UI) routeAll() {
 		gate:       p.cfg.Images.Gate,
 		signatures: p.cfg.Images.Signatures,
 		reports:    p.cfg.Images.Reports,
+		describe:   p.cfg.Images.Describe,
 		isMirrored: p.isMirrored,
 		preview:    p.admin.Repositories.Preview,
 		outlook:    p.admin.Repositories.Outlook,

@@ -14,8 +14,8 @@ var displayCode = []string{
 	"api/ui/",
 	"images/inspect/display",
 
-	// The fields of the admin API that describe an image.
-	"api/admin/inspect.go:addContents",
+	// The fields of the admin API and the pages that describe an image.
+	"images/describe.go:Describe",
 	"api/admin/inspect.go:inspectImage",
 	"api/admin/repositories.go:clientDeleted",
 	"api/admin/tags.go:describeTag",
