@@ -1,7 +1,9 @@
 package jsonlimit
 
 import (
+	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"reflect"
 	"sync"
@@ -14,12 +16,8 @@ var ErrTooDense = errors.New("the JSON has too many elements, or its keys are to
 // twenty times as much memory as those keys.
 const MaxPath = 64 << 10
 
-const (
-	// mapEntrySize is roughly the memory in bytes that an entry of a map needs in addition to its value.
-	mapEntrySize = 48
-	// maxDepth is how deeply encoding/json lets arrays and objects nest.
-	maxDepth = 10_000
-)
+// mapEntrySize is roughly the memory in bytes that an entry of a map needs in addition to its value.
+const mapEntrySize = 48
 
 // Check returns ErrTooDense if the slices and maps that result from decoding data into target could take more than
 // budget bytes. It assumes that each element goes into target's most expensive slice or map. Strings aren't counted,
@@ -55,65 +53,43 @@ type Shape struct {
 	Path int
 }
 
-// scope is an array or an object that encloses the position that Measure has reached.
-type scope struct {
-	isArray bool
-	// outerPath is the length of the keys that lead to this array or object.
-	outerPath int
-}
-
-// Measure returns the shape of a JSON text. If the text is malformed, the result covers at least the part before the
-// first mistake, which is all that encoding/json reads.
+// Measure returns the shape of a JSON text. It stops at the first mistake, as encoding/json does, and once the path
+// exceeds MaxPath.
 func Measure(data []byte) Shape {
-	var shape Shape
-	var open []scope
-	path, expectsKey := 0, false
+	decoder := jsontext.NewDecoder(bytes.NewBuffer(data), json.DefaultOptionsV1())
 
-	// beginEntry counts the next element or member of the innermost scope.
-	beginEntry := func() {
-		innermost := open[len(open)-1]
-		path, expectsKey = innermost.outerPath, !innermost.isArray
-		if innermost.isArray {
+	var shape Shape
+	paths := []int{0} // For each depth, this holds the length of the keys that lead to the current value.
+
+	for shape.Path <= MaxPath {
+		start := decoder.InputOffset()
+		if _, err := decoder.ReadToken(); err != nil {
+			break
+		}
+
+		// The length of an object counts both its keys and its values. An opening bracket stands for the first entry.
+		depth := decoder.StackDepth()
+		container, length := decoder.StackIndex(depth)
+		isKey := container == jsontext.KindBeginObject && length%2 == 1
+
+		switch {
+		case container == jsontext.KindBeginArray && length != 1:
 			shape.Elements++
-		} else {
+		case container == jsontext.KindBeginObject && length == 0, isKey && length > 1:
 			shape.Members++
 		}
-	}
 
-	for i := 0; i < len(data) && len(open) <= maxDepth; i++ {
-		switch c := data[i]; {
-		case c == '"':
-			length := stringLength(data[i+1:])
-			i += length + 1
-			if expectsKey {
-				path, expectsKey = path+length, false
-				shape.Path = max(shape.Path, path)
-			}
-		case c == '{' || c == '[':
-			open = append(open, scope{isArray: c == '[', outerPath: path})
-			beginEntry()
-		case len(open) == 0:
-			// Outside all arrays and objects, there is nothing to close or count.
-		case c == '}' || c == ']':
-			open = open[:len(open)-1]
-		case c == ',':
-			beginEntry()
+		if length == 0 {
+			paths = append(paths[:depth], paths[depth-1])
+		}
+		if isKey {
+			// Token.String would copy the key, which may be huge.
+			_, key, _ := bytes.Cut(data[start:decoder.InputOffset()-1], []byte(`"`))
+			paths[depth] = paths[depth-1] + len(key)
+			shape.Path = max(shape.Path, paths[depth])
 		}
 	}
 	return shape
-}
-
-// stringLength returns the number of bytes before the quote that ends a JSON string, or len(text) if there is none.
-func stringLength(text []byte) int {
-	for i := 0; i < len(text); i++ {
-		switch text[i] {
-		case '"':
-			return i
-		case '\\':
-			i++ // Skip the escaped character, which may be a quote.
-		}
-	}
-	return len(text)
 }
 
 // cost holds the most memory, in bytes, that one array element and one object member can take in a type.

@@ -46,7 +46,7 @@ func TestPathAddsUpOnlyTheKeysThatLeadToAValue(t *testing.T) {
 		`{"ab":[{"c":1},"value",{"def":{}}]}`:  5,
 		`{"a":{"bc":{}},"d":[{},"a value"]}`:   3,
 		`{"a\"b":{"c":mistake`:                 5,
-		`{"a":{"a key without its end`:         22,
+		`{"a":{"a key without its end`:         1,
 		`{"ab":{"cd" a mistake after the key}`: 4,
 	} {
 		if got := Measure([]byte(text)).Path; got != want {
