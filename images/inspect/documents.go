@@ -5,6 +5,7 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"io"
 	"slices"
@@ -68,38 +69,30 @@ func (m Manifest) LayerFormat(mediaType string, config []byte) (needed Format, o
 // isAmbiguous reports whether an object in a valid JSON text has a key twice, ignoring case as Go's decoder does. Each
 // decoder merges such keys in its own way, so a runtime might see a field that Pier doesn't.
 func isAmbiguous(text []byte) bool {
-	decoder := json.NewDecoder(bytes.NewReader(text))
-	decoder.UseNumber()
-	return repeatsKey(decoder)
-}
+	decoder := jsontext.NewDecoder(bytes.NewBuffer(text), json.DefaultOptionsV1())
+	keysByDepth := make(map[int]map[string]bool)
 
-// repeatsKey reads one value for isAmbiguous.
-func repeatsKey(decoder *json.Decoder) bool {
-	start, err := decoder.Token()
-	if _, isContainer := start.(json.Delim); err != nil || !isContainer {
-		return err != nil
-	}
-
-	seen := make(map[string]bool)
-	for decoder.More() {
-		if start == json.Delim('{') {
-			token, err := decoder.Token()
-			key, _ := token.(string)
-
-			folded := strings.ToLower(strings.ToUpper(key))
-			if err != nil || seen[folded] {
-				return true
-			}
-			seen[folded] = true
+	for {
+		token, err := decoder.ReadToken()
+		if err != nil {
+			return err != io.EOF
 		}
 
-		if repeatsKey(decoder) {
+		depth := decoder.StackDepth()
+		container, length := decoder.StackIndex(depth)
+		if isKey := container == jsontext.KindBeginObject && length%2 == 1; !isKey {
+			continue
+		}
+		if isFirst := length == 1; isFirst {
+			keysByDepth[depth] = make(map[string]bool)
+		}
+
+		folded := strings.ToLower(strings.ToUpper(token.String()))
+		if keysByDepth[depth][folded] {
 			return true
 		}
+		keysByDepth[depth][folded] = true
 	}
-
-	_, err = decoder.Token()
-	return err != nil
 }
 
 // runtimeFields are the parts of a configuration that make it an image.
