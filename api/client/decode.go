@@ -3,6 +3,8 @@ package client
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"net/url"
@@ -54,7 +56,7 @@ func DecodeQuery(rawQuery string) ([]byte, error) {
 
 func decodeStruct(data []byte, target reflect.Value) error {
 	fields := FieldsOf(target.Type())
-	members, err := readMembers(data, func(name string) (string, error) { return fieldName(name, fields) })
+	members, err := readMembers(data, fields)
 	if err != nil {
 		return err
 	}
@@ -107,35 +109,33 @@ func isTextOrNumber(t reflect.Type) bool {
 	return t.Kind() == reflect.String || reflect.Zero(t).CanInt()
 }
 
-// readMembers returns the members of a valid JSON text by their keys, and refuses a repeated key. keyOf returns the key
-// for a member's name. As in encoding/json, null has no members.
-func readMembers(data []byte, keyOf func(name string) (string, error)) (map[string]json.RawMessage, error) {
-	decoder := json.NewDecoder(bytes.NewReader(data))
-	if first, _ := decoder.Token(); first != json.Delim('{') && first != nil {
+// readMembers returns the members of a valid JSON text by the names of their fields, and refuses a repeated field. As
+// in encoding/json, null has no members.
+func readMembers(data []byte, fields []Field) (map[string]jsontext.Value, error) {
+	decoder := jsontext.NewDecoder(bytes.NewBuffer(data), json.DefaultOptionsV1())
+	if first, _ := decoder.ReadToken(); first.Kind() != jsontext.KindBeginObject && first.Kind() != jsontext.KindNull {
 		return nil, errors.New("want an object")
 	}
 
-	members := make(map[string]json.RawMessage)
-	for decoder.More() {
-		token, _ := decoder.Token()
-		name, _ := token.(string)
-
-		key, err := keyOf(name)
+	members := make(map[string]jsontext.Value)
+	for decoder.PeekKind() == jsontext.KindString {
+		key, _ := decoder.ReadToken()
+		name, err := fieldName(key.String(), fields)
 		if err != nil {
 			return nil, err
 		}
-		if _, exists := members[key]; exists {
-			return nil, fmt.Errorf("%.40q is repeated; give it only once", key)
+		if _, exists := members[name]; exists {
+			return nil, repeatedError(name)
 		}
 
-		var member json.RawMessage
-		if err := decoder.Decode(&member); err != nil {
-			return nil, err
-		}
-		members[key] = member
+		member, _ := decoder.ReadValue()
+		members[name] = member.Clone()
 	}
-
 	return members, nil
+}
+
+func repeatedError(name string) error {
+	return fmt.Errorf("%.40q is repeated; give it only once", name)
 }
 
 // fieldName returns the name of the field that a request means. As in encoding/json, case doesn't matter.
@@ -225,14 +225,13 @@ func decodeValue(data []byte, target reflect.Value) error {
 
 	case t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Struct:
 		return decodeList(data, target)
-
-	case t.Kind() == reflect.Map:
-		if _, err := readMembers(data, func(name string) (string, error) { return name, nil }); err != nil {
-			return err
-		}
 	}
 
-	if err := json.Unmarshal(data, target.Addr().Interface()); err != nil {
+	err := jsonv2.Unmarshal(data, target.Addr().Interface(), jsontext.AllowInvalidUTF8(true))
+	if mistake, ok := errors.AsType[*jsontext.SyntacticError](err); ok && errors.Is(err, jsontext.ErrDuplicateName) {
+		return repeatedError(mistake.JSONPointer.LastToken())
+	}
+	if err != nil {
 		return errors.New("want " + describeType(t))
 	}
 	return nil

@@ -53,6 +53,11 @@ func TestRequestsThatWouldLoseInputAreRefused(t *testing.T) {
 		}
 	}
 
+	err := DecodeRequest([]byte(`{"name":"a","settings":{"ttl":"1h","t\u0074l":"2h"}}`), &UpstreamRequest{})
+	if want := `settings: "ttl" is repeated`; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("DecodeRequest with a repeated key in a map = %v, want an error with %q", err, want)
+	}
+
 	for _, query := range []string{"tag=a&tag=b", "repository=a;tag=b", "tag=%zz"} {
 		if got, err := DecodeQuery(query); err == nil {
 			t.Errorf("DecodeQuery(%q) = %s, want an error", query, got)
