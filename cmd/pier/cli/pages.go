@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"iter"
 
 	"pier/api/client"
@@ -33,32 +32,6 @@ func (s *Session) Pages[Request, Page any](
 			}
 		}
 	}
-}
-
-// TrashPages is like Pages, for a request for the trash that may select a tag or a digest. If the node can't look the
-// digest up, it is asked for the whole list instead, so the caller must filter the entries too.
-func TrashPages(s *Session, request client.TrashRequest) iter.Seq2[client.Trash, error] {
-	whole := request
-	whole.Tag = ""
-	whole.Digest = ""
-
-	return func(yield func(client.Trash, error) bool) {
-		for page, err := range s.Pages(client.ListTrash, request, NextTrash) {
-			if isInvalidDigest(err) {
-				s.Pages(client.ListTrash, whole, NextTrash)(yield)
-				return
-			}
-			if !yield(page, err) {
-				return
-			}
-		}
-	}
-}
-
-// isInvalidDigest reports whether a node refused a digest, for example because it is too short to be looked up.
-func isInvalidDigest(err error) bool {
-	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && refusal.Code == "DIGEST_INVALID"
 }
 
 func nextRepositories(request *client.RepositoriesRequest, page client.Repositories) bool {

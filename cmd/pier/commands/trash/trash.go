@@ -22,7 +22,11 @@ func Fetch(s *cli.Session, wanted cli.Image, limit int) ([]client.Deleted, error
 	all := []client.Deleted{}
 	request := client.TrashRequest{Pattern: wanted.Repo, Tag: wanted.Tag, Digest: wanted.Digest}
 
-	for page, err := range cli.TrashPages(s, request) {
+	for page, err := range s.Pages(client.ListTrash, request, cli.NextTrash) {
+		// The node can't look up every digest, such as a very short one. The caller then searches the whole list.
+		if wanted.Digest != "" && client.CodeOf(err) == "DIGEST_INVALID" {
+			return Fetch(s, cli.Image{Repo: wanted.Repo}, limit)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -51,11 +55,7 @@ func deletedNames(trash []client.Deleted) []string {
 	return names
 }
 
-func trashNames(s *cli.Session, _ string) (names []string) {
+func trashNames(s *cli.Session, _ string) []string {
 	trash, _ := Fetch(s, cli.Image{}, cli.MaxCompletedTags)
-	for _, entry := range trash {
-		names = append(names, deletedImage(entry).String())
-	}
-
-	return names
+	return deletedNames(trash)
 }
