@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/backup"
+	"pier/internal/wait"
 )
 
 const (
@@ -117,23 +119,15 @@ func (p *Progress) Bytes(done, total int64) {
 // exactly once, before it prints anything else.
 func (p *Progress) ShowElapsed(text string) (stop func()) {
 	start := time.Now()
-	stopped := make(chan struct{})
 
-	var showing sync.WaitGroup
-	showing.Go(func() {
-		for {
-			select {
-			case <-stopped:
-				return
-			case <-time.After(time.Second):
-				p.Update(0, UnknownTotal, fmt.Sprintf("%s (%s)", text, time.Since(start).Round(time.Second)))
-			}
+	stopShowing := InBackground(context.Background(), func(ctx context.Context) {
+		for wait.Sleep(ctx, time.Second) == nil {
+			p.Update(0, UnknownTotal, fmt.Sprintf("%s (%s)", text, time.Since(start).Round(time.Second)))
 		}
 	})
 
 	return func() {
-		close(stopped)
-		showing.Wait()
+		stopShowing()
 		p.Clear()
 	}
 }

@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/wait"
 )
 
 func newCompact(s *cli.Session) *cobra.Command {
@@ -27,15 +27,12 @@ func newCompact(s *cli.Session) *cobra.Command {
 }
 
 func runCompact(s *cli.Session) error {
-	ctx, stopWatching := context.WithCancel(s.Context())
 	node := s.Client()
-
-	var watching sync.WaitGroup
-	watching.Go(func() { watchCompaction(ctx, node, cli.NewProgress(s.Cmd)) })
+	bar := cli.NewProgress(s.Cmd)
+	stopWatching := cli.InBackground(s.Context(), func(ctx context.Context) { watchCompaction(ctx, node, bar) })
 
 	result, err := s.Call(client.CompactState, client.None{})
 	stopWatching()
-	watching.Wait()
 	if err != nil {
 		return err
 	}
@@ -50,13 +47,7 @@ func runCompact(s *cli.Session) error {
 func watchCompaction(ctx context.Context, node *client.Client, bar *cli.Progress) {
 	defer bar.Clear()
 
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Second):
-		}
-
+	for wait.Sleep(ctx, time.Second) == nil {
 		current, err := client.GetCompaction.Do(ctx, node, client.None{})
 		if err == nil && current.Total > 0 {
 			bar.Bytes(current.Copied, current.Total)

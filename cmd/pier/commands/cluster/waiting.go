@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"sync"
 	"time"
 
 	"pier/api/client"
@@ -42,12 +41,10 @@ func (n *waitNotice) show(text string) {
 func depart[In any](
 	s *cli.Session, c client.Call[In, client.None], request In, outcome string,
 ) error {
-	ctx, stopWatching := context.WithCancel(s.Context())
 	notice := waitNotice{to: s.Cmd.ErrOrStderr()}
 	api := s.Client()
 
-	var watching sync.WaitGroup
-	watching.Go(func() {
+	stopWatching := cli.InBackground(s.Context(), func(ctx context.Context) {
 		wait.Every(ctx, pollInterval, func() {
 			// A failed poll can be ignored, because the main call below reports any real failure.
 			status, _ := client.GetStatus.Do(ctx, api, client.None{})
@@ -57,7 +54,6 @@ func depart[In any](
 
 	result, err := s.Call(c, request)
 	stopWatching()
-	watching.Wait()
 	if err != nil {
 		return cli.OrInterrupted(s.Cmd, err, "the change is undone unless it was already complete, "+
 			"or the node is out of contact; check with `pier cluster status`")

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/signal"
 	"slices"
-	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -110,10 +109,9 @@ func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
 	}
 
 	// The watchdog must also be fed while the node stops, and while it opens its state again after ErrRestart.
-	feeding, stopFeeding := context.WithCancel(context.WithoutCancel(ctx))
-	var feeder sync.WaitGroup
-	feeder.Go(func() { feedWatchdog(feeding, cfg.DataDir, logger) })
-	defer feeder.Wait()
+	stopFeeding := cli.InBackground(context.WithoutCancel(ctx), func(ctx context.Context) {
+		feedWatchdog(ctx, cfg.DataDir, logger)
+	})
 	defer stopFeeding()
 
 	// The pods of a StatefulSet share their settings, and Kubernetes can't stop just one of them.

@@ -7,10 +7,10 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"sync"
 	"time"
 
 	"pier/api/client"
+	"pier/cmd/pier/cli"
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
 	"pier/internal/wait"
@@ -31,21 +31,16 @@ const (
 
 // runAsService runs a node, and notifies systemd as soon as the node is ready or startTimeout has passed.
 func runAsService(ctx context.Context, n *node.Node, logger *slog.Logger) error {
-	var notifying sync.WaitGroup
-	defer notifying.Wait()
-
-	ended := make(chan struct{})
-	defer close(ended)
-
-	notifying.Go(func() {
+	stopNotifying := cli.InBackground(context.WithoutCancel(ctx), func(ctx context.Context) {
 		select {
-		case <-ended:
+		case <-ctx.Done():
 			return
 		case <-n.Ready():
 		case <-time.After(startTimeout):
 		}
 		notifySystemd(logger, started)
 	})
+	defer stopNotifying()
 
 	return n.Run(ctx)
 }
