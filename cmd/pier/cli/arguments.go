@@ -95,17 +95,12 @@ func (s *Session) removeHostsFromFlag(flag *pflag.Flag) error {
 // WithoutHost strips this registry's host from an image or repository name. It returns an error if the name clearly
 // belongs to another registry, because the command would otherwise act on the wrong registry.
 func (s *Session) WithoutHost(name string) (string, error) {
-	_, address, isURL := strings.Cut(name, "://")
-	if !isURL {
-		address = name
-	}
-
-	host, path, hasPath := strings.Cut(address, "/")
-	mayBeHost := isURL || LooksLikeHost(host)
-	if !hasPath || !mayBeHost {
+	prefix, path := cutHost(name)
+	if prefix == "" {
 		return name, nil
 	}
 
+	host := withoutScheme(prefix)
 	isOwn, err := s.IsOwnHost(host)
 	if err != nil {
 		return "", err
@@ -115,7 +110,7 @@ func (s *Session) WithoutHost(name string) (string, error) {
 	}
 
 	// Without a scheme or a port, a first segment such as docker.io may be part of the repository's name.
-	if !isURL && !strings.Contains(host, ":") {
+	if !strings.Contains(prefix, ":") {
 		return name, nil
 	}
 
@@ -124,11 +119,7 @@ func (s *Session) WithoutHost(name string) (string, error) {
 
 // IsOwnHost reports whether a host, which may include a port, is a name of the registry that the command talks to.
 func (s *Session) IsOwnHost(host string) (bool, error) {
-	_, server, isURL := strings.Cut(s.Server, "://")
-	if !isURL {
-		server = s.Server
-	}
-
+	server := withoutScheme(s.Server)
 	if strings.EqualFold(HostName(host), HostName(server)) {
 		return true, nil
 	}
@@ -139,6 +130,13 @@ func (s *Session) IsOwnHost(host string) (bool, error) {
 	}
 
 	return s.Call(client.IsOwnHost, client.HostRequest{Host: host})
+}
+
+func withoutScheme(text string) string {
+	if _, address, isURL := strings.Cut(text, "://"); isURL {
+		return address
+	}
+	return text
 }
 
 // LooksLikeHost tells a host from other names by the same rule as Docker.

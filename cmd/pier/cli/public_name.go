@@ -45,12 +45,8 @@ func (s *Session) PrepareAsClient(cmd *cobra.Command, image string) (Image, erro
 
 // cutHost splits an image's name after a first segment that looks like a host. The host keeps its scheme, if any.
 func cutHost(image string) (host, path string) {
-	_, address, isURL := strings.Cut(image, "://")
-	if !isURL {
-		address = image
-	}
-
-	first, path, hasPath := strings.Cut(address, "/")
+	isURL := strings.Contains(image, "://")
+	first, path, hasPath := strings.Cut(withoutScheme(image), "/")
 	if !hasPath || (!isURL && !LooksLikeHost(first)) {
 		return "", image
 	}
