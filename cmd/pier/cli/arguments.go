@@ -125,8 +125,8 @@ func (s *Session) IsOwnHost(host string) (bool, error) {
 	}
 
 	// Even a remote node would claim the name localhost, so a loopback address counts only if the node is local.
-	if isLoopback(host) {
-		return server == "" || isLoopback(server), nil
+	if IsLoopback(host) {
+		return server == "" || IsLoopback(server), nil
 	}
 
 	return s.Call(client.IsOwnHost, client.HostRequest{Host: host})
@@ -149,7 +149,8 @@ func HostName(address string) string {
 	return (&url.URL{Host: address}).Hostname()
 }
 
-func isLoopback(address string) bool {
+// IsLoopback reports whether an address, which may have a port, is localhost or a loopback IP address.
+func IsLoopback(address string) bool {
 	host := HostName(address)
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }

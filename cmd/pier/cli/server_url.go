@@ -34,14 +34,14 @@ func (s *Session) serverURL() string {
 	}
 
 	// Other clients don't fall back to HTTP, so doing that would hide a blocked HTTPS port.
-	if s.isClient && !isLoopback(s.Server) {
+	if s.isClient && !IsLoopback(s.Server) {
 		return secure
 	}
 
 	if responds(s.Context(), secure) {
 		return secure
 	}
-	if isLoopback(s.Server) {
+	if IsLoopback(s.Server) {
 		return plain
 	}
 	if !responds(s.Context(), plain) {
@@ -100,6 +100,6 @@ func IsPrivate(server string) bool {
 		return false
 	}
 
-	isLocal := u.Scheme == "http" && isLoopback(u.Host)
+	isLocal := u.Scheme == "http" && IsLoopback(u.Host)
 	return u.Scheme == "https" || isLocal
 }

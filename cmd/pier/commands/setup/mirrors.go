@@ -3,8 +3,6 @@ package setup
 import (
 	"fmt"
 	"io"
-	"net"
-	"net/url"
 	"path"
 	"slices"
 	"strconv"
@@ -65,7 +63,7 @@ func (m mirrorConfig) hostsTOML(dir, registry string, neighbors []string) []byte
 		b = fmt.Appendf(b, "\n%s%s\nserver = %q\n", noFallbackMarker, registry, m.nodes[0].url())
 		b = append(b, pullOnly+m.nodes[0].hostSettings()...)
 
-	case dir == dockerHostsDir && !isLoopback(registry):
+	case dir == dockerHostsDir && !cli.IsLoopback(registry): // Docker has its own TLS rules for a local registry.
 		// Docker 29 fails if it can't look up referrers, so it has to ask Pier. A host without a list has all the
 		// capabilities that the client knows. Those include pushes, but a push only ever goes to the first such host.
 		capabilities = ""
@@ -89,12 +87,6 @@ func registryURL(registry string) string {
 		return "https://registry-1.docker.io"
 	}
 	return "https://" + registry
-}
-
-// isLoopback reports whether a registry is on the client's machine, where Docker has its own rules for TLS.
-func isLoopback(registry string) bool {
-	host := (&url.URL{Host: registry}).Hostname()
-	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
 // hostSettings returns the settings in hosts.toml for connecting to a node.
