@@ -23,15 +23,15 @@ const readTimeout = 30 * time.Second
 // Call makes an admin API call on the selected node, and returns the response without printing it.
 func (s *Session) Call[In, Out any](call client.Call[In, Out], request In) (Out, error) {
 	response, err := call.Do(s.Context(), s.Client(), request)
-	NameFlag(s.Cmd, err)
+	nameFlag(s.Cmd, err)
 	return response, err
 }
 
 // settingFlags maps the name of a setting in the admin API to the name of its flag, where the two differ.
 var settingFlags = map[string]string{"in_use": "in-use", "types": "type", "headers": "header-file"}
 
-// NameFlag rewrites a node's error about a setting, so that it begins with the flag that the user has typed.
-func NameFlag(cmd *cobra.Command, err error) {
+// nameFlag rewrites a node's error about a setting, so that it begins with the flag that the user has typed.
+func nameFlag(cmd *cobra.Command, err error) {
 	refusal, ok := errors.AsType[*client.Error](err)
 	if !ok {
 		return

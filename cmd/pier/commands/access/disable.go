@@ -13,10 +13,7 @@ func newDisable(s *cli.Session) *cobra.Command {
 		Short:   "Turn access control off: every client can pull, push and delete",
 		Example: "  pier access disable --yes",
 		Args:    cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error {
-			_, err := s.CallAndPrint(client.DisableAccess, client.None{}, cli.PrintLine("access control is off"))
-			return err
-		},
+		RunE:    s.RunQuery(client.DisableAccess, cli.PrintLine("access control is off")),
 	}
 
 	return s.AsksAbout(accessDisabling, cmd)

@@ -28,9 +28,7 @@ func newLimits(s *cli.Session) *cobra.Command {
 			"  pier access limits --public=false",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if cmd.Flags().Changed("public") {
-				change.Public = &public
-			}
+			change.Public = cli.IfChanged(cmd, "public", public)
 
 			changesHosts := len(change.AllowHosts)+len(change.RemoveHosts) > 0
 			onlyShows := change.Public == nil && change.RobotLifetime == "" && !changesHosts

@@ -15,9 +15,7 @@ func newFinalize(s *cli.Session) *cobra.Command {
 			"finalizes an upgrade by itself after all nodes have run the new version for seven days.",
 		Example: "  pier cluster finalize",
 		Args:    cobra.NoArgs,
-		RunE: s.RunAction(client.FinalizeUpgrade, func([]string) (client.None, string) {
-			return client.None{}, "the upgrade is finalized"
-		}),
+		RunE:    s.RunQuery(client.FinalizeUpgrade, cli.PrintLine("the upgrade is finalized")),
 	})
 }
 

@@ -28,9 +28,7 @@ func newSet(s *cli.Session) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request := client.RepositoryChange{Repository: args[0]}
-			if cmd.Flags().Changed("description") {
-				request.Description = &description
-			}
+			request.Description = cli.IfChanged(cmd, "description", description)
 
 			if cmd.Flags().Changed("readme-file") {
 				readme, err := readReadme(cmd, readmeFile)

@@ -44,9 +44,8 @@ func newBucket() *cobra.Command {
 		Short:   "Stop writing to the bucket and deleting from it",
 		Example: "  pier storage bucket pause",
 		Args:    cobra.NoArgs,
-		RunE: s.RunAction(client.PauseBucket, func([]string) (client.None, string) {
-			return client.None{}, "paused the bucket; new layers stay on the disks until `pier storage bucket resume`"
-		}),
+		RunE: s.RunQuery(client.PauseBucket,
+			cli.PrintLine("paused the bucket; new layers stay on the disks until `pier storage bucket resume`")),
 	}
 
 	cli.Group(cmd, show, newBucketSet(s), newBucketSync(s), pause, newBucketResume(s), newBucketRemove(s))

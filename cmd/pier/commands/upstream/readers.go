@@ -9,9 +9,8 @@ import (
 // become public. A dry run may always proceed.
 func confirmReaders(s *cli.Session, request client.UpstreamRequest) (proceed bool, err error) {
 	preview := client.UpstreamReadersRequest{Steps: []client.UpstreamStep{request.Preview()}}
-	gains, err := client.PreviewUpstreamReaders.Do(s.Context(), s.Client(), preview)
+	gains, err := s.Call(client.PreviewUpstreamReaders, preview)
 	if err != nil {
-		cli.NameFlag(s.Cmd, err)
 		return false, err
 	}
 	if len(gains) == 0 {

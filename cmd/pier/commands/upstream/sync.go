@@ -75,22 +75,17 @@ func syncUpstream(s *cli.Session, name string) (client.Upstream, error) {
 	bar := cli.NewProgress(s.Cmd)
 	defer bar.Clear()
 
-	interrupted := &cli.ExitError{
-		Code: cli.ExitInterrupted,
-		Err:  fmt.Errorf("interrupted; the sync continues, and `pier upstream ls %s` shows its progress", name),
-	}
+	advice := "the sync continues, and `pier upstream ls " + name + "` shows its progress"
 
 	for {
 		if err := wait.Sleep(s.Context(), syncPollInterval); err != nil {
-			return client.Upstream{}, interrupted
+			return client.Upstream{}, cli.OrInterrupted(s.Cmd, err, advice)
 		}
 
 		upstream, err := s.Call(client.GetUpstream, client.NameRequest{Name: name})
 		switch {
-		case s.Context().Err() != nil:
-			return client.Upstream{}, interrupted
-		case err != nil:
-			return client.Upstream{}, err
+		case err != nil || s.Context().Err() != nil:
+			return client.Upstream{}, cli.OrInterrupted(s.Cmd, err, advice)
 		case !upstream.CopiesAhead():
 			return client.Upstream{}, fmt.Errorf("the sync of %s was canceled, because the upstream no longer has --ahead set",
 				name)
