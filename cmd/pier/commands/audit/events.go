@@ -22,30 +22,15 @@ import (
 	"pier/internal/wait"
 )
 
-// eventFilterFlags holds the flags with which `pier audit events` selects events.
-type eventFilterFlags struct {
-	repositories []string
-	tags         []string
-	types        []string
-}
-
-func (e *eventFilterFlags) add(cmd *cobra.Command) {
-	flags := cmd.Flags()
-	flags.StringSliceVar(&e.repositories, "repository", nil,
-		"only events for repositories that match these patterns, such as 'team/**'")
-	flags.StringSliceVar(&e.tags, "tag", nil, "only events for tags that match these patterns, such as 'v*'")
-	flags.StringSliceVar(&e.types, "type", nil,
-		"event types, such as tag.deleted, or all (default all, and image.pushed with --exec)")
-	cli.CompleteEventTypes(cmd)
-}
-
 // eventsOptions holds the flags of `pier audit events`, and the command's position in the event log.
 type eventsOptions struct {
 	cli.Session
-	filter     eventFilterFlags
-	follow     bool
-	cursorFile string
-	script     string
+	repositories []string
+	tags         []string
+	types        []string
+	follow       bool
+	cursorFile   string
+	script       string
 
 	// request selects the events. Its After field is the cursor, which advances as events are handled.
 	request client.EventsRequest
@@ -74,9 +59,13 @@ func newEvents() *cobra.Command {
 		RunE: o.run,
 	}
 	o.AddFlags(cmd)
-	o.filter.add(cmd)
 
 	flags := cmd.Flags()
+	flags.StringSliceVar(&o.repositories, "repository", nil,
+		"only events for repositories that match these patterns, such as 'team/**'")
+	flags.StringSliceVar(&o.tags, "tag", nil, "only events for tags that match these patterns, such as 'v*'")
+	flags.StringSliceVar(&o.types, "type", nil,
+		"event types, such as tag.deleted, or all (default all, and image.pushed with --exec)")
 	flags.BoolVarP(&o.follow, "follow", "f", false, "keep waiting for new events, and reconnect if the node restarts")
 	flags.StringVar(&o.request.Since, "since", "", "start this far in the past, such as 2h or 3d")
 	flags.StringVar(&o.request.After, "after", "",
@@ -84,6 +73,7 @@ func newEvents() *cobra.Command {
 	flags.StringVar(&o.cursorFile, "cursor", "",
 		"file that records the last handled event, so that the next run resumes there")
 	flags.StringVar(&o.script, "exec", "", "shell command to run for each event")
+	cli.CompleteEventTypes(cmd)
 	cmd.MarkFlagsMutuallyExclusive("since", "after")
 
 	return cmd
@@ -92,9 +82,9 @@ func newEvents() *cobra.Command {
 // prepareRequest fills in the request's filters and starting point from the flags and the cursor file.
 func (o *eventsOptions) prepareRequest() error {
 	request := &o.request
-	request.Repositories = strings.Join(o.filter.repositories, " ")
-	request.Tags = strings.Join(o.filter.tags, " ")
-	request.Types = strings.Join(o.filter.types, " ")
+	request.Repositories = strings.Join(o.repositories, " ")
+	request.Tags = strings.Join(o.tags, " ")
+	request.Types = strings.Join(o.types, " ")
 	if request.Types == "" && o.script != "" {
 		request.Types = "image.pushed"
 	}
