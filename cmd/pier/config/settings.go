@@ -1,5 +1,7 @@
 package config
 
+import "slices"
+
 // Sections defines all settings, grouped by topic and with the most common ones first. Each Setting points to its field
 // in c, so calling Set modifies c.
 func (c *Config) Sections() []Section {
@@ -203,10 +205,14 @@ func (c *Config) Settings() []Setting {
 // Shared returns the values of the settings that should be the same on all nodes, keyed by name. `pier doctor` compares
 // these values across nodes. If they differ, the cluster's behavior depends on which node is the leader.
 func (c *Config) Shared() map[string]string {
+	return c.valuesOf("replicas", "write-quorum", "max-voters", "repair-delay")
+}
+
+// valuesOf returns the values of the named settings, keyed by name.
+func (c *Config) valuesOf(names ...string) map[string]string {
 	values := make(map[string]string)
 	for _, setting := range c.Settings() {
-		switch setting.Name {
-		case "replicas", "write-quorum", "max-voters", "repair-delay":
+		if slices.Contains(names, setting.Name) {
 			values[setting.Name] = setting.String()
 		}
 	}

@@ -1,7 +1,5 @@
 package config
 
-import "slices"
-
 // trustSettings names the settings that decide whom a node trusts and who can reach it. None of their values is a
 // secret. TestEverySettingIsInAccessInventoryOrExempt lists all other settings.
 var trustSettings = []string{
@@ -14,12 +12,5 @@ var trustSettings = []string{
 
 // TrustSettings returns the values that `pier access inventory` shows for this node, keyed by the setting's name.
 func (c *Config) TrustSettings() map[string]string {
-	values := make(map[string]string)
-	for _, setting := range c.Settings() {
-		if slices.Contains(trustSettings, setting.Name) {
-			values[setting.Name] = setting.String()
-		}
-	}
-
-	return values
+	return c.valuesOf(trustSettings...)
 }

@@ -101,13 +101,8 @@ var inheritable = []string{
 // Inheritable returns the settings that a new node should copy from this one. If withReplication is true, they include
 // --replicas and --write-quorum.
 func (c Config) Inheritable(withReplication bool) map[string]string {
-	values := make(map[string]string)
-	for _, setting := range c.Settings() {
-		isReplication := setting.Name == "replicas" || setting.Name == "write-quorum"
-		if slices.Contains(inheritable, setting.Name) || (isReplication && withReplication) {
-			values[setting.Name] = setting.String()
-		}
+	if withReplication {
+		return c.valuesOf(append([]string{"replicas", "write-quorum"}, inheritable...)...)
 	}
-
-	return values
+	return c.valuesOf(inheritable...)
 }
