@@ -36,16 +36,13 @@ func (p *planner) findCaller(ctx context.Context) caller {
 		}
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-
 	if p.Namespace != "" {
-		self, err := client.WhoAmI.Do(ctx, p.client, client.None{})
+		self, err := query(ctx, p.client, client.WhoAmI, client.None{})
 		account := auth.Caller{Kind: auth.Kind(self.Kind), Name: self.Name, Groups: self.Groups}
 		return caller{subjects: account.Subjects(), unknown: err != nil}
 	}
 
-	account, err := client.GetAccount.Do(ctx, p.client, client.None{})
+	account, err := query(ctx, p.client, client.GetAccount, client.None{})
 	if err != nil {
 		// Only some kinds of credentials are allowed to read their account.
 		return caller{unknown: true}

@@ -9,13 +9,6 @@ import (
 	"pier/internal/model"
 )
 
-func readStatus(ctx context.Context, c *client.Client) (client.Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-
-	return client.GetStatus.Do(ctx, c, client.None{})
-}
-
 // replication plans the change to the replication settings. Unlike the entries of other sections, these settings can
 // only be updated, not added or pruned.
 func (p *planner) replication(ctx context.Context) []Change {
@@ -24,7 +17,7 @@ func (p *planner) replication(ctx context.Context) []Change {
 		return nil
 	}
 
-	status, err := readStatus(ctx, p.client)
+	status, err := query(ctx, p.client, client.GetStatus, client.None{})
 	have := status.Settings
 	if err == nil && have == nil {
 		err = errors.New("the replication settings can't be changed until every node has started once")

@@ -80,13 +80,6 @@ func (c *cluster) readRepositories(
 	}
 }
 
-func readTexts(ctx context.Context, api *client.Client, name string) (client.RepositoryTexts, error) {
-	ctx, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-
-	return client.GetReadme.Do(ctx, api, client.RepositoryName{Repository: name})
-}
-
 // exportRepositories adds the repositories that have texts to the cluster's File.
 func (c *cluster) exportRepositories(ctx context.Context, api *client.Client) error {
 	_, described, err := c.readRepositories(ctx, api)
@@ -104,7 +97,7 @@ func (c *cluster) exportRepositories(ctx context.Context, api *client.Client) er
 		if repo.HasReadme && size >= maxExportedReadmes {
 			skipped++
 		} else if repo.HasReadme {
-			texts, err := readTexts(ctx, api, repo.Name)
+			texts, err := query(ctx, api, client.GetReadme, client.RepositoryName{Repository: repo.Name})
 			if err != nil {
 				return err
 			}
@@ -173,7 +166,7 @@ func (p *planner) putRepository(ctx context.Context, c *Change, entry Repository
 		return nil
 	}
 
-	have, err := readTexts(ctx, p.client, entry.Name)
+	have, err := query(ctx, p.client, client.GetReadme, client.RepositoryName{Repository: entry.Name})
 	if err != nil {
 		return err
 	}
