@@ -74,6 +74,6 @@ func (p *planner) putAllowlistEntry(c *Change, old *client.AllowlistEntry, entry
 
 // readAllowlist returns the entries that haven't expired.
 func readAllowlist(ctx context.Context, c *client.Client) ([]client.AllowlistEntry, error) {
-	entries, err := list(ctx, c, client.ListAllowlist, unchanged)
+	entries, err := client.ListAllowlist.Do(ctx, c, client.None{})
 	return slices.DeleteFunc(entries, func(entry client.AllowlistEntry) bool { return entry.Expired }), err
 }

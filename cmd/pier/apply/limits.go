@@ -31,11 +31,7 @@ func (p *planner) limits() []Change {
 	slices.Sort(want.Hosts)
 	want.Hosts = slices.Compact(want.Hosts)
 
-	var have client.OwnerLimits
-	if p.current.Limits != nil {
-		have = *p.current.Limits
-	}
-
+	have := *p.current.Limits
 	change.Details = differences(have, want)
 	if len(change.Details) == 0 {
 		return nil

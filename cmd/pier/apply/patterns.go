@@ -24,7 +24,7 @@ func (p *planner) checkPatterns() {
 	}
 
 	for _, grant := range p.file.Grants {
-		check("grant", grant.Subject+" "+grant.Right+" "+grant.Pattern, grant.Pattern)
+		check("grant", grantName(grant), grant.Pattern)
 	}
 	for _, policy := range p.file.Policies {
 		check("policy", policy.Pattern, policy.Pattern)

@@ -27,9 +27,7 @@ func (p *planner) signers() changes {
 		have:  p.current.Signers,
 		limit: p.limitFor(images.MaxSigners, images.MaxPerTeam),
 		name:  p.signerName,
-		put: func(c *Change, old *client.Signer, s client.Signer) error {
-			return p.putSigner(c, old, s)
-		},
+		put:   p.putSigner,
 		remove: func(c *Change, s client.Signer) error {
 			for _, policy := range p.current.others.Policies {
 				if slices.Contains(policy.Signers, s.Name) {
