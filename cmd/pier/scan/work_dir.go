@@ -4,7 +4,8 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"syscall"
+
+	"pier/internal/disk"
 )
 
 const (
@@ -28,15 +29,10 @@ func newWorkDir() (workDir, error) {
 	}
 
 	// Without the mark, the directory is still usable. It just isn't cleaned up after a crash.
-	dir := workDir{file}
-	if dir.tryLock() {
+	if err := disk.Lock(file); err == nil {
 		_ = os.WriteFile(filepath.Join(name, workDirMark), nil, 0o600)
 	}
-	return dir, nil
-}
-
-func (d workDir) tryLock() bool {
-	return syscall.Flock(int(d.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
+	return workDir{file}, nil
 }
 
 func (d workDir) remove(warn func(string)) {
@@ -55,8 +51,8 @@ func removeAbandonedDirs() {
 			continue
 		}
 
-		if dir := (workDir{file}); dir.tryLock() {
-			_ = os.RemoveAll(dir.Name())
+		if err := disk.Lock(file); err == nil {
+			_ = os.RemoveAll(file.Name())
 		}
 		_ = file.Close()
 	}
