@@ -62,21 +62,15 @@ func (r release) tar(prefix string, files []file) ([]byte, error) {
 }
 
 // compress gzips data. The gzip header has no file name or timestamp, so the result is reproducible.
-func compress(data []byte, level int) ([]byte, error) {
+func compress(data []byte, level int) []byte {
 	var compressed bytes.Buffer
-	w, err := gzip.NewWriterLevel(&compressed, level)
-	if err != nil {
-		return nil, err
-	}
 
-	if _, err := w.Write(data); err != nil {
-		return nil, err
-	}
-	if err := w.Close(); err != nil {
-		return nil, err
-	}
+	// The levels are gzip's own constants, and writing to memory can't fail.
+	w, _ := gzip.NewWriterLevel(&compressed, level)
+	_, _ = w.Write(data)
+	_ = w.Close()
 
-	return compressed.Bytes(), nil
+	return compressed.Bytes()
 }
 
 // writeTar writes an archive into the output directory. It compresses the archive if its name ends with gz.
@@ -87,10 +81,7 @@ func (r release) writeTar(name, prefix string, files []file) error {
 	}
 
 	if strings.HasSuffix(name, "gz") {
-		data, err = compress(data, gzip.DefaultCompression)
-		if err != nil {
-			return err
-		}
+		data = compress(data, gzip.DefaultCompression)
 	}
 
 	return os.WriteFile(filepath.Join(r.dist, name), data, 0o644)
@@ -165,15 +156,12 @@ func (r release) writeArchive(system, arch string) error {
 	return err
 }
 
-// writeChart packages the Helm chart, if there is one, and sets its version and appVersion. It doesn't run
+// writeChart packages the Helm chart, and sets its version and appVersion. It doesn't run
 // `helm package`, which records timestamps that would make the archive differ from one build to the next.
 func (r release) writeChart() error {
 	const dir = "deploy/chart"
 
 	chart, err := os.ReadFile(dir + "/Chart.yaml")
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
 	if err != nil {
 		return err
 	}

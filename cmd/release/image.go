@@ -123,10 +123,7 @@ func (r release) image(arch string, certs []byte) (v1.Image, error) {
 		return nil, err
 	}
 
-	data, err = compress(data, gzip.DefaultCompression)
-	if err != nil {
-		return nil, err
-	}
+	data = compress(data, gzip.DefaultCompression)
 
 	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(data)), nil }
 	layer, err := tarball.LayerFromOpener(open, tarball.WithMediaType(types.OCILayer))

@@ -61,10 +61,7 @@ func (r release) writeGeneratedFiles() error {
 
 	for name, data := range files {
 		if strings.HasSuffix(name, ".gz") {
-			data, err = compress(data, gzip.BestCompression)
-			if err != nil {
-				return err
-			}
+			data = compress(data, gzip.BestCompression)
 		}
 
 		if err := os.WriteFile(filepath.Join(r.work, name), data, 0o644); err != nil {
