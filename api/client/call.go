@@ -182,8 +182,8 @@ func (c *Client) invoke(ctx context.Context, call Invocation, out any) (err erro
 		}
 	}
 
-	if call.Read && !call.Slow && c.readTimeout > 0 {
-		limited, cancel := context.WithTimeout(ctx, c.readTimeout)
+	if call.Read && !call.Slow && c.opts.ReadTimeout > 0 {
+		limited, cancel := context.WithTimeout(ctx, c.opts.ReadTimeout)
 		defer cancel()
 		ctx = limited
 	}

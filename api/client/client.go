@@ -58,18 +58,13 @@ type Options struct {
 // no overall timeout, so use their context to set one. When the node responds with an error status, methods return an
 // error that is or wraps an *Error.
 type Client struct {
+	opts    Options
 	baseURL string
 	// address is the node's URL or socket path, as shown in error messages.
-	address    string
-	http       *http.Client
-	usesSocket bool
+	address string
+	http    *http.Client
 	// auth is nil if the client has no token or secret to authenticate with.
-	auth        *tokenCache
-	warn        func(text string)
-	noteStale   func(reason string)
-	readTimeout time.Duration
-	// noteRevocation is Options.NoteRevocation.
-	noteRevocation func(pending bool)
+	auth *tokenCache
 	// isStrict is set in the result of Strict.
 	isStrict bool
 }
@@ -103,20 +98,15 @@ func newServerClient(opts Options) *Client {
 	}
 
 	c := &Client{
-		baseURL:     baseURL,
-		address:     baseURL,
-		http:        &http.Client{Transport: transport, CheckRedirect: refuseRedirect},
-		warn:        opts.Warn,
-		noteStale:   opts.NoteStale,
-		readTimeout: opts.ReadTimeout,
-
-		noteRevocation: opts.NoteRevocation,
+		opts:    opts,
+		baseURL: baseURL,
+		address: baseURL,
+		http:    &http.Client{Transport: transport, CheckRedirect: refuseRedirect},
 	}
 	if opts.Login.Token != "" {
 		c.auth = &tokenCache{
-			credentials: opts.Login,
-			lock:        make(chan struct{}, 1),
-			tokens:      make(map[string]accessToken),
+			lock:   make(chan struct{}, 1),
+			tokens: make(map[string]accessToken),
 		}
 	}
 	return c
@@ -131,15 +121,10 @@ func newSocketClient(opts Options) *Client {
 	}
 
 	return &Client{
-		baseURL:     "http://pier",
-		address:     opts.Socket,
-		http:        &http.Client{Transport: transport},
-		usesSocket:  true,
-		warn:        opts.Warn,
-		noteStale:   opts.NoteStale,
-		readTimeout: opts.ReadTimeout,
-
-		noteRevocation: opts.NoteRevocation,
+		opts:    opts,
+		baseURL: "http://pier",
+		address: opts.Socket,
+		http:    &http.Client{Transport: transport},
 	}
 }
 
@@ -207,7 +192,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 		send = c.roundTripStrictly
 	}
 
-	if c.noteRevocation != nil && req.Method == http.MethodPost {
+	if c.opts.NoteRevocation != nil && req.Method == http.MethodPost {
 		req.Header.Set(model.HeaderRevocation, model.RevocationPending)
 	}
 
@@ -216,8 +201,8 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 
-	if revocation := resp.Header.Get(model.HeaderRevocation); revocation != "" && c.noteRevocation != nil {
-		c.noteRevocation(revocation == model.RevocationPending)
+	if revocation := resp.Header.Get(model.HeaderRevocation); revocation != "" && c.opts.NoteRevocation != nil {
+		c.opts.NoteRevocation(revocation == model.RevocationPending)
 	}
 
 	// A node that has been restored without its cluster secret refuses old tokens, but accepts the credentials.
@@ -226,15 +211,15 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 	}
 
 	for _, text := range Warnings(resp.Header) {
-		if c.warn != nil {
-			c.warn(text)
+		if c.opts.Warn != nil {
+			c.opts.Warn(text)
 		}
 	}
 
 	stale := resp.Header.Get(model.HeaderStale)
 	isDenial := resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden
-	if c.noteStale != nil && (stale != "" || isDenial) {
-		c.noteStale(stale)
+	if c.opts.NoteStale != nil && (stale != "" || isDenial) {
+		c.opts.NoteStale(stale)
 	}
 
 	if resp.StatusCode/100 != 2 {
@@ -296,7 +281,7 @@ func (c *Client) connectionError(err error) error {
 		return fmt.Errorf("the certificate of the node at %s is not trusted here "+
 			"(`pier setup HOST:PORT`, or `pier auth login --ca FILE`): %w", c.address, err)
 
-	case c.usesSocket:
+	case c.opts.Server == "":
 		return fmt.Errorf("no answer from the node at %s "+
 			"(is `pier serve` running, and is --data-dir its directory? "+
 			"for a registry on another machine, run `pier auth login HOST:PORT` or set --server): %w",

@@ -34,10 +34,8 @@ type Login struct {
 // then identifies the account from the token.
 const AnyAccount = "<token>"
 
-// tokenCache holds a client's credentials and the access tokens that were obtained with them.
+// tokenCache holds the access tokens that a client has obtained with its credentials.
 type tokenCache struct {
-	credentials Login
-
 	// lock guards tokens. It stays locked during token requests, so it is a channel rather than a mutex, which lets a
 	// waiting request be canceled.
 	lock chan struct{}
@@ -162,7 +160,7 @@ func (c *Client) authorize(req *http.Request, scope string) error {
 
 // newAccessToken exchanges the client's credentials for an access token, to be renewed halfway through its lifetime.
 func (c *Client) newAccessToken(ctx context.Context, scope string) (accessToken, error) {
-	credentials := c.auth.credentials
+	credentials := c.opts.Login
 
 	response, err := c.requestToken(ctx, credentials.form(), scope)
 	if statusOf(err) == http.StatusUnauthorized {
