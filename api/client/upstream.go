@@ -105,8 +105,6 @@ type PlanRequest struct {
 	New bool `json:"new,omitempty"`
 }
 
-func (r PlanRequest) target() string { return r.UpstreamRequest.target() }
-
 // UpstreamSteps is a series of changes to upstreams.
 type UpstreamSteps struct {
 	// Steps lists the changes in the order in which they would be made.
