@@ -21,7 +21,7 @@ func (p principals) routes() []route {
 		callRoute(client.ChangePrincipal, offboarding(p.accessGuard, action(p.accounts.ChangePrincipal))),
 		callRoute(client.RemovePrincipal, offboarding(p.accessGuard, action(accounts.RemovePrincipal))),
 		callRoute(client.AddRobot, enforced(p.accessGuard, p.addRobot)),
-		callRoute(client.RotateRobot, p.rotateRobot),
+		callRoute(client.RotateRobot, withResult(p.accounts.RotateRobot)),
 		callRoute(client.ListGroups, latest(get(p.accounts.Groups))),
 		callRoute(client.AddMembers, p.addMembers),
 		callRoute(client.RemoveMembers, offboarding(p.accessGuard, action(p.accounts.RemoveMembers))),
@@ -72,10 +72,4 @@ func (p principals) addRobot(
 	grantChecker{p.accessGuard}.warn(ctx, s, granted...)
 	p.checkAccount(s, in.Name, granted...)
 	return secret, nil
-}
-
-func (p principals) rotateRobot(
-	ctx context.Context, s *httpguard.Session, in client.RotateRequest,
-) (client.RobotSecret, error) {
-	return p.accounts.RotateRobot(ctx, s, in)
 }

@@ -17,7 +17,7 @@ func (p providers) routes() []route {
 	return []route{
 		callRoute(client.ListProviders, listProviders),
 		callRoute(client.AddProvider, enforced(p.accessGuard, p.addProvider)),
-		callRoute(client.PlanProvider, p.planProvider),
+		callRoute(client.PlanProvider, withResult(p.accounts.PlanProvider)),
 		callRoute(client.CheckProvider, p.checkProvider),
 		callRoute(client.RemoveProvider, offboarding(p.accessGuard, p.removeProvider)),
 		callRoute(client.TestProvider, do(p.testProvider)),
@@ -79,12 +79,6 @@ func (p providers) addProvider(
 		p.checkNewProvider(ctx, s, in.Provider.Name)
 	}
 	return client.None{}, nil
-}
-
-func (p providers) planProvider(
-	ctx context.Context, s *httpguard.Session, in client.Provider,
-) (client.ProviderEffect, error) {
-	return p.accounts.PlanProvider(ctx, s, in)
 }
 
 func (p providers) checkProvider(

@@ -364,6 +364,13 @@ func action[In any](f func(context.Context, accounts.Session, In) error) handler
 	}
 }
 
+// withResult builds a handler from a function of package accounts that has a result.
+func withResult[In, Out any](f func(context.Context, accounts.Session, In) (Out, error)) handler[In, Out] {
+	return func(ctx context.Context, s *httpguard.Session, in In) (Out, error) {
+		return f(ctx, s, in)
+	}
+}
+
 // get builds a handler from a function that needs neither a session nor a request.
 func get[Out any](f func(context.Context) (Out, error)) handler[client.None, Out] {
 	return func(ctx context.Context, _ *httpguard.Session, _ client.None) (Out, error) {

@@ -28,7 +28,7 @@ func (ns namespaces) routes() []route {
 	return []route{
 		callRoute(client.ListNamespaces, latest(ns.list)),
 		callRoute(client.AddNamespace, enforced(ns.accessGuard, ns.add)),
-		callRoute(client.PreviewNamespaceRemoval, ns.previewRemoval),
+		callRoute(client.PreviewNamespaceRemoval, withResult(ns.accounts.PreviewNamespaceRemoval)),
 		callRoute(client.RemoveNamespace, action(ns.accounts.RemoveNamespace)),
 	}
 }
@@ -129,12 +129,6 @@ func (ns namespaces) adviseOnExistingImages(ctx context.Context, s *httpguard.Se
 		readers := client.NewReaders{Subjects: []string{owner.Subject}}
 		s.Advise([]string{readers.Describe(repos...)}, "")
 	}
-}
-
-func (ns namespaces) previewRemoval(
-	ctx context.Context, s *httpguard.Session, in client.NameRequest,
-) ([]string, error) {
-	return ns.accounts.PreviewNamespaceRemoval(ctx, s, in)
 }
 
 // offboarding wraps a handler that can end someone's ownership. It compares the owners before and after the change, and
