@@ -42,7 +42,7 @@ func (p providers) testProvider(ctx context.Context, in client.ProviderTest) (cl
 func (p providers) removeProvider(
 	ctx context.Context, s *httpguard.Session, in client.NameRequest,
 ) (client.None, error) {
-	if _, err := removeDocument(fsm.KindProvider)(ctx, s, in); err != nil {
+	if _, err := s.Propose(ctx, fsm.DeleteDocument{Kind: fsm.KindProvider, Name: in.Name}); err != nil {
 		return client.None{}, err
 	}
 
@@ -89,13 +89,4 @@ func (p providers) checkProvider(
 		return client.ProviderCheck{}, err
 	}
 	return p.access.CheckProvider(ctx, settings)
-}
-
-// removeDocument returns a handler that deletes a named configuration record of the given kind, such as a provider,
-// from the replicated state.
-func removeDocument(kind string) handler[client.NameRequest, client.None] {
-	return func(ctx context.Context, s *httpguard.Session, in client.NameRequest) (client.None, error) {
-		_, err := s.Propose(ctx, fsm.DeleteDocument{Kind: kind, Name: in.Name})
-		return client.None{}, err
-	}
 }

@@ -182,7 +182,7 @@ func (u inUse) mirroredNames(external []string) []string {
 }
 
 func (u inUse) remove(ctx context.Context, s *httpguard.Session, in client.NameRequest) (client.None, error) {
-	_, err := removeDocument(fsm.KindInUse)(ctx, s, in)
+	_, err := s.Propose(ctx, fsm.DeleteDocument{Kind: fsm.KindInUse, Name: in.Name})
 	if errors.Is(err, fsm.ErrDocumentUnknown) {
 		err = apierr.New(404, apierr.NameUnknown, "no such list; `pier image in-use ls` shows the lists")
 	}
