@@ -253,7 +253,7 @@ func (c garbageCollection) why(
 
 	if in.Tag != "" {
 		reason, err := c.catalog.WhyTag(s, oci.Repo(in.Repository), oci.Tag(in.Tag))
-		return []client.Reason{clientReason(s, reason)}, err
+		return []client.Reason{clientReason(reason)}, err
 	}
 
 	short, err := parseShortDigest(in.Digest)
@@ -262,14 +262,10 @@ func (c garbageCollection) why(
 	}
 
 	reasons, err := c.catalog.Why(ctx, s, in.Repository, short, pageSize)
-	return clientReasons(s, reasons), err
+	return convertAll(reasons, clientReason), err
 }
 
-func clientReasons(s *httpguard.Session, reasons []images.Reason) []client.Reason {
-	return convertAll(reasons, func(reason images.Reason) client.Reason { return clientReason(s, reason) })
-}
-
-func clientReason(s *httpguard.Session, reason images.Reason) client.Reason {
+func clientReason(reason images.Reason) client.Reason {
 	return client.Reason{
 		Repository: string(reason.Repo),
 		Path:       toStrings(reason.Path),

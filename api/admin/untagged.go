@@ -41,7 +41,7 @@ func (rs Repositories) Untagged(
 			Pushed:    image.Created,
 			By:        image.By,
 			Pulled:    image.Pulled,
-			Reasons:   clientReasons(s, image.Reasons),
+			Reasons:   convertAll(image.Reasons, clientReason),
 		})
 	}
 	return page, nil
@@ -68,6 +68,6 @@ func (rs Repositories) Outlook(
 
 	reasons, err := rs.images.Catalog.WhyImage(ctx, s, repo, d)
 	outlook := client.Outlook{FormerTag: string(untagged.FormerTag), Since: untagged.Since}
-	outlook.Reasons = clientReasons(s, reasons)
+	outlook.Reasons = convertAll(reasons, clientReason)
 	return outlook, err
 }
