@@ -56,7 +56,7 @@ func (a ownAccount) getAccount(_ context.Context, s *httpguard.Session, _ client
 	}
 
 	if user, found := accounts.FindPrincipal(stored, caller.Name); found {
-		account.Tokens = append(account.Tokens, tokensOf(user, a.access.Now())...)
+		account.Tokens = tokensOf(user, a.access.Now())
 	}
 	return account, nil
 }

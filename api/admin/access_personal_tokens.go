@@ -11,11 +11,9 @@ import (
 )
 
 func tokensOf(user fsm.Principal, now time.Time) []client.PersonalToken {
-	var tokens []client.PersonalToken
-	for _, token := range user.Tokens {
-		tokens = append(tokens, describeToken(user.Name, token, now))
-	}
-	return tokens
+	return convertAll(user.Tokens, func(token fsm.PersonalToken) client.PersonalToken {
+		return describeToken(user.Name, token, now)
+	})
 }
 
 func describeToken(user string, token fsm.PersonalToken, now time.Time) client.PersonalToken {

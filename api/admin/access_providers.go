@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"pier/api/access/httpguard"
+	"pier/api/access/sso"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/propose"
@@ -61,11 +62,7 @@ func listProviders(ctx context.Context, s *httpguard.Session, _ client.None) ([]
 		return nil, err
 	}
 
-	list := []client.Provider{}
-	for _, provider := range snapshot.Providers {
-		list = append(list, provider.Shown())
-	}
-	return list, nil
+	return convertAll(snapshot.Providers, sso.Provider.Shown), nil
 }
 
 func (p providers) addProvider(

@@ -100,10 +100,7 @@ func stalledLogFinding(leader client.NodeStatus) client.Finding {
 
 // checkVersions warns if the nodes run different versions of Pier.
 func checkVersions(nodes []model.Node) client.Finding {
-	var versions []string
-	for _, n := range nodes {
-		versions = append(versions, n.Version)
-	}
+	versions := convertAll(nodes, func(n model.Node) string { return n.Version })
 	slices.Sort(versions)
 	versions = slices.Compact(versions)
 

@@ -103,7 +103,7 @@ func clientSyncRun(p mirror.Progress, ended time.Time) *client.Pass {
 		Failed:       p.Failed,
 		Bytes:        p.Bytes,
 		MoreNotes:    p.MoreNotes,
-		Collisions:   repoNames(p.Collisions),
+		Collisions:   toStrings(p.Collisions),
 		Error:        p.Error,
 	}
 
@@ -114,13 +114,6 @@ func clientSyncRun(p mirror.Progress, ended time.Time) *client.Pass {
 		syncRun.Notes = append(syncRun.Notes, client.PassNote(note))
 	}
 	return syncRun
-}
-
-func repoNames(repos []oci.Repo) (names []string) {
-	for _, r := range repos {
-		names = append(names, string(r))
-	}
-	return names
 }
 
 // describe returns the status of one upstream, including the tag updates that its delay setting is holding back.
@@ -251,7 +244,7 @@ func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.Upst
 	if err != nil {
 		return response, err
 	}
-	response.Excluded = repoNames(excluded)
+	response.Excluded = toStrings(excluded)
 
 	response.RequiresSignatures, err = us.mirror.RequiresSignatures(u)
 	if err != nil {
@@ -264,7 +257,7 @@ func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.Upst
 	}
 
 	collisions, err := us.mirror.Collisions(ctx, u, maxCollisions)
-	response.Collisions = repoNames(collisions)
+	response.Collisions = toStrings(collisions)
 	return response, err
 }
 

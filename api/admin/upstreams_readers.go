@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"pier/api/access/accounts"
 	"pier/api/access/auth"
 	"pier/api/access/httpguard"
 	"pier/api/client"
@@ -81,7 +82,7 @@ func grantsAfter(snapshot *httpguard.Snapshot, in client.UpstreamReadersRequest)
 
 	grants := slices.Clone(in.Grant)
 	for _, stored := range snapshot.Stored.Grants {
-		grant := client.Grant{Subject: stored.Subject, Right: stored.Right, Pattern: stored.Pattern}
+		grant := accounts.DescribeGrant(stored)
 		if !snapshot.IsSuspended(stored) && !isRevoked[grant] {
 			grants = append(grants, grant)
 		}
