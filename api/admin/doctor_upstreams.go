@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -25,31 +26,24 @@ func (us upstreams) checkReach(ctx context.Context) []client.Finding {
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
 
-	var (
-		tests    sync.WaitGroup
-		mu       sync.Mutex
-		findings []client.Finding
-	)
-
 	activity := us.mirror.Activity()
-	for _, upstream := range us.mirror.Upstreams() {
+	all := us.mirror.Upstreams()
+	findings := make([][]client.Finding, len(all))
+
+	var tests sync.WaitGroup
+	for i, upstream := range all {
 		if upstream.Offline {
 			continue
 		}
 
 		tests.Go(func() {
 			finding := us.checkUpstream(ctx, upstream, activity[upstream.Name])
-			helperFindings := us.checkHelper(ctx, upstream)
-
-			mu.Lock()
-			defer mu.Unlock()
-			findings = append(findings, finding)
-			findings = append(findings, helperFindings...)
+			findings[i] = append([]client.Finding{finding}, us.checkHelper(ctx, upstream)...)
 		})
 	}
 
 	tests.Wait()
-	return append(findings, us.checkQuotas()...)
+	return append(slices.Concat(findings...), us.checkQuotas()...)
 }
 
 // checkUpstream warns if an upstream fails the connection test, or if it or some of its repositories failed recently.
