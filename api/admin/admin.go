@@ -183,7 +183,7 @@ func New(
 		upstreams.routes(),
 		principals{accessGuard: guard, exposure: o.Exposure}.routes(),
 		hooks.routes(),
-		newEvents(state, m, a.takeSlot).routes(),
+		newEvents(state, m).routes(),
 		caRoutes(o.CA),
 		clusterRoutes(cluster, state),
 		a.revocations.routes(),

@@ -37,18 +37,14 @@ const (
 
 // events serves the log of changes to tags and repositories, either in pages or as a stream.
 type events struct {
-	state    *fsm.State
-	mirror   *mirror.Mirror
-	streams  *limits.Pool
-	takeSlot slotFunc
+	state   *fsm.State
+	mirror  *mirror.Mirror
+	streams *limits.Pool
 }
 
-// slotFunc is the type of Admin.takeSlot.
-type slotFunc func(context.Context, *httpguard.Session, client.Right) (*limits.Permit, error)
-
-func newEvents(state *fsm.State, m *mirror.Mirror, takeSlot slotFunc) events {
+func newEvents(state *fsm.State, m *mirror.Mirror) events {
 	streams := &limits.Pool{Size: auth.MaxEventStreams, Queue: auth.MaxEventStreams, Wait: time.Second}
-	return events{state: state, mirror: m, streams: streams, takeSlot: takeSlot}
+	return events{state: state, mirror: m, streams: streams}
 }
 
 func (es events) routes() []route {
@@ -280,12 +276,12 @@ func (es events) serveStream(a *Admin, w http.ResponseWriter, r *http.Request) e
 		return a.access.Challenge(r, err, required)
 	}
 
-	err = es.stream(w, r, s)
+	err = es.stream(a, w, r, s)
 	return a.access.Challenge(r, err, required)
 }
 
 // stream responds to an authorized request with a stream of server-sent events.
-func (es events) stream(w http.ResponseWriter, r *http.Request, s *httpguard.Session) error {
+func (es events) stream(a *Admin, w http.ResponseWriter, r *http.Request, s *httpguard.Session) error {
 	ctx := r.Context()
 	in, err := readStreamRequest(r)
 	if err != nil {
@@ -314,7 +310,7 @@ func (es events) stream(w http.ResponseWriter, r *http.Request, s *httpguard.Ses
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no")
 
-	err = reader.send(ctx, s.Request, es.takeSlot)
+	err = reader.send(ctx, a, s.Request)
 	if s.Request.Answered() {
 		return nil // It is too late to send an error. The client will get it when it reconnects.
 	}
@@ -343,7 +339,7 @@ func readStreamRequest(r *http.Request) (client.EventsRequest, error) {
 
 // send writes events to w as they happen. It returns when maxStreamDuration has passed, the caller is no longer
 // authorized, the client disconnects, or the node loses its lease or shuts down.
-func (r *eventReader) send(ctx context.Context, w *request.Info, takeSlot slotFunc) error {
+func (r *eventReader) send(ctx context.Context, a *Admin, w *request.Info) error {
 	ctx, cancel := context.WithTimeout(ctx, maxStreamDuration)
 	defer cancel()
 
@@ -360,7 +356,7 @@ func (r *eventReader) send(ctx context.Context, w *request.Info, takeSlot slotFu
 			return err
 		}
 
-		slot, err := takeSlot(ctx, r.caller, client.LoggedIn)
+		slot, err := a.takeSlot(ctx, r.caller, client.LoggedIn)
 		if err != nil {
 			return err
 		}
