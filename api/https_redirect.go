@@ -8,7 +8,6 @@ import (
 
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
-	"pier/api/registry"
 )
 
 // HTTPSRedirect is the handler for the plain HTTP port of a registry that uses HTTPS. It redirects browsers, and gives
@@ -54,13 +53,7 @@ func (s HTTPSRedirect) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // isAPIPath reports whether a path belongs to one of the APIs, rather than to the web UI.
 func isAPIPath(path string) bool {
-	for _, prefix := range []string{registry.Prefix, httpguard.TokenPath, "/api"} {
-		if hasPathPrefix(path, prefix) {
-			return true
-		}
-	}
-
-	return false
+	return isRegistryPath(path) || hasPathPrefix(path, httpguard.TokenPath) || hasPathPrefix(path, "/api")
 }
 
 // refuse responds with status 426 (Upgrade Required), and closes the connection so that the request body isn't read.

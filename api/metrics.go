@@ -16,7 +16,6 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/client"
 	"pier/api/history"
-	"pier/api/registry"
 	"pier/api/request"
 	"pier/blobsync"
 	"pier/fsm"
@@ -177,7 +176,7 @@ func (m *metrics) finished(info *request.Info, r *http.Request, elapsed time.Dur
 }
 
 func isPushOrPull(r *http.Request) bool {
-	return hasPathPrefix(r.URL.Path, registry.Prefix) || r.URL.Path == httpguard.TokenPath
+	return isRegistryPath(r.URL.Path) || r.URL.Path == httpguard.TokenPath
 }
 
 // resultOf says whether a completed request was served, was refused on purpose, or has failed.

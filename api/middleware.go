@@ -14,7 +14,6 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/client"
-	"pier/api/registry"
 	"pier/api/request"
 	"pier/internal/limits"
 	"pier/internal/logqueue"
@@ -220,7 +219,7 @@ func refusalAttrs(info *request.Info, r *http.Request) slog.Attr {
 	switch status := info.Refusal.Status; {
 	case status == http.StatusUnauthorized && info.ClaimedDisabled:
 		reason = "the account is disabled"
-	case status == http.StatusBadRequest && r.Method != http.MethodGet && !hasPathPrefix(r.URL.Path, registry.Prefix):
+	case status == http.StatusBadRequest && r.Method != http.MethodGet && !isRegistryPath(r.URL.Path):
 		reason = "the input is invalid; only the client is told why, because settings can contain secrets"
 	}
 	reason = apierr.Printable(reason[:min(len(reason), maxReason)])

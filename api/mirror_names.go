@@ -53,7 +53,7 @@ func (a *API) HubMirror() http.Handler {
 }
 
 func isRegistryPath(path string) bool {
-	return path == registry.Prefix || strings.HasPrefix(path, registry.Prefix+"/")
+	return hasPathPrefix(path, registry.Prefix)
 }
 
 func setNamespace(u *url.URL, host string) {
