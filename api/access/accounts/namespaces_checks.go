@@ -194,8 +194,7 @@ func ConfineGrant(grant client.Grant, home pattern.Namespace) []client.Grant {
 	}
 
 	right, _ := auth.ParseRight(grant.Right)
-	isForEveryone := grant.Subject == auth.Authenticated || grant.Subject == auth.Anonymous
-	if !isForEveryone || right.IsClusterWide() {
+	if !auth.IsEverybody(grant.Subject) || right.IsClusterWide() {
 		return nil
 	}
 

@@ -16,7 +16,7 @@ func GroupSubject(group string) string { return groupPrefix + group }
 
 // checkSubject validates the subject of a grant: an account name, "group:NAME", "authenticated" or "anonymous".
 func checkSubject(s string) error {
-	if isEverybody(s) {
+	if IsEverybody(s) {
 		return nil
 	}
 	return CheckName(strings.TrimPrefix(s, groupPrefix))
@@ -30,7 +30,7 @@ func CheckName(name string) error {
 		return fmt.Errorf("name %.80q: want 1 to %d letters, digits and . _ @ -", name, maxName)
 	}
 
-	if isEverybody(strings.ToLower(name)) || strings.EqualFold(name, string(KindOperator)) {
+	if IsEverybody(strings.ToLower(name)) || strings.EqualFold(name, string(KindOperator)) {
 		return fmt.Errorf("name %q is reserved", name)
 	}
 

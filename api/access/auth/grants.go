@@ -115,7 +115,7 @@ func (g Grant) Validate() error {
 	case g.Subject == Anonymous && g.Right == Report:
 		errs = append(errs, model.Blame("subject",
 			errors.New("anonymous can't have report, because each in-use list needs an owner")))
-	case isEverybody(g.Subject) && slices.Contains([]Right{Admin, Owner, Backup, Scan}, g.Right):
+	case IsEverybody(g.Subject) && slices.Contains([]Right{Admin, Owner, Backup, Scan}, g.Right):
 		errs = append(errs, model.Blame("subject",
 			fmt.Errorf("%s can't have %s; grant it to a user, a robot or a group", g.Subject, g.Right)))
 	}
@@ -139,6 +139,7 @@ func checkPattern(text string) error {
 	return err
 }
 
-func isEverybody(subject string) bool {
+// IsEverybody reports whether a subject is Anonymous or Authenticated, whose grants apply to every account.
+func IsEverybody(subject string) bool {
 	return subject == Anonymous || subject == Authenticated
 }

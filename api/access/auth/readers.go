@@ -86,5 +86,5 @@ func (a Audience) grantOf(subject string, right Right) (Grant, bool) {
 		return a.Permissions.granted(subject, right, a.Repository)
 	}
 
-	return Grant{}, !isEverybody(subject) && a.Permissions.isGrantedEverywhere(subject, right)
+	return Grant{}, !IsEverybody(subject) && a.Permissions.isGrantedEverywhere(subject, right)
 }

@@ -22,7 +22,7 @@ func (s *Session) NewReaders(names client.ReadersRequest) (client.NewReaders, er
 	compare := func(visible bool) []string {
 		part := Snapshot{Stored: snapshot.Stored, OwnerLimits: snapshot.OwnerLimits}
 		part.Stored.Grants = slices.DeleteFunc(slices.Clone(snapshot.Stored.Grants), func(g fsm.Grant) bool {
-			return !isForEverybody(g.Subject) && s.Manages(g.Pattern) != visible
+			return !auth.IsEverybody(g.Subject) && s.Manages(g.Pattern) != visible
 		})
 		if !s.IsAdmin() {
 			part.Stored.Principals = nil // Only administrators may know who is in which group.
@@ -41,11 +41,6 @@ func (s *Session) NewReaders(names client.ReadersRequest) (client.NewReaders, er
 		return subjects
 	}
 
-	hidden := slices.DeleteFunc(compare(false), isForEverybody)
+	hidden := slices.DeleteFunc(compare(false), auth.IsEverybody)
 	return client.NewReaders{Subjects: compare(true), Others: len(hidden) > 0}, nil
-}
-
-// isForEverybody reports whether grants to a subject apply to the caller too, and so are no secret.
-func isForEverybody(subject string) bool {
-	return subject == auth.Anonymous || subject == auth.Authenticated
 }
