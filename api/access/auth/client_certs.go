@@ -119,12 +119,7 @@ func parseBundle(data []byte) (*caBundle, error) {
 
 	begun := bytes.Count(data, []byte("-----BEGIN"))
 	count := 0
-	for {
-		var block *pem.Block
-		block, data = pem.Decode(data)
-		if block == nil {
-			break
-		}
+	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
 		count++
 
 		cert, err := parseCA(block, count)
