@@ -34,7 +34,7 @@ func (im imageViews) artifact(
 ) *html.Artifact {
 	view := &html.Artifact{Annotations: sortedFacts(manifest.Annotations)}
 
-	contents, done := im.reports.ReadArtifact(ctx, repo, info, manifest)
+	contents, done := im.Reports.ReadArtifact(ctx, repo, info, manifest)
 	defer done()
 
 	for _, document := range contents.Documents {
@@ -109,7 +109,7 @@ func (im imageViews) chartFileName(ctx context.Context, repo oci.Repo, layer oci
 	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), detailTimeout)
 	defer cancel()
 
-	document, err := im.reports.Header(ctx, repo, layer)
+	document, err := im.Reports.Header(ctx, repo, layer)
 	if err != nil || document.Chart == nil {
 		return ""
 	}
@@ -118,10 +118,7 @@ func (im imageViews) chartFileName(ctx context.Context, repo oci.Repo, layer oci
 
 // fileDownloads lets browsers download the files of artifacts. Browsers can't use the /v2 API for that, because the API
 // doesn't accept session cookies.
-type fileDownloads struct {
-	*UI
-	images imageViews
-}
+type fileDownloads struct{ *UI }
 
 func (p fileDownloads) route() {
 	p.mux.Handle("GET "+filePath+"{name...}", request.Handle(p.serve))
@@ -152,7 +149,7 @@ func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *httpg
 	}
 
 	_, manifestDigest, _ := strings.Cut(r.PathValue("name"), "@")
-	display := p.images.inspector.ForDisplay(r.Context(), repo)
+	display := p.images.Inspector.ForDisplay(r.Context(), repo)
 	layers := display.Manifest(digest.Digest(manifestDigest), inspect.MaxShownManifest).Layers
 	index, err := strconv.Atoi(r.URL.Query().Get("layer"))
 	if err != nil || index < 0 || index >= len(layers) {
@@ -160,7 +157,7 @@ func (p fileDownloads) download(w http.ResponseWriter, r *http.Request, s *httpg
 	}
 
 	artifact := images.Content{Repo: repo, Manifest: digest.Digest(manifestDigest)}
-	if _, err := p.images.gate.CheckRead(r.Context(), s.Who(), artifact); err != nil {
+	if _, err := p.images.Gate.CheckRead(r.Context(), s.Who(), artifact); err != nil {
 		return err
 	}
 

@@ -72,7 +72,7 @@ func (p *UI) exampleRepository(s *httpguard.Session) string {
 	for _, prefix := range s.PushPrefixes() {
 		for _, name := range []string{prefix + "/hello", prefix + "hello", prefix} {
 			repo, err := oci.ParseRepo(name)
-			if err == nil && s.MayPush(repo) && !p.isMirrored(repo) {
+			if err == nil && s.MayPush(repo) && !p.images.isMirrored(repo) {
 				return name
 			}
 		}

@@ -18,10 +18,7 @@ import (
 const maxFound = 20
 
 // homePage lists and searches the repositories.
-type homePage struct {
-	*UI
-	images imageViews
-}
+type homePage struct{ *UI }
 
 func (p homePage) route() {
 	p.mux.Handle("GET /{$}", p.openPasted(p.page(needs(httpguard.Catalog), p.repositories)))
@@ -66,7 +63,7 @@ func (p homePage) findDigest(ctx context.Context, s *httpguard.Session, short fs
 	err := s.EachRepository(ctx, "", "", func(repo oci.Repo) (bool, error) {
 		// Layers and deleted images have digests too, but no page.
 		d, err := p.catalog.CompleteDigest(s, repo, short)
-		if err == nil && p.images.inspector.Has(repo, d) {
+		if err == nil && p.images.Inspector.Has(repo, d) {
 			rows = append(rows, html.Tag{Repository: string(repo), Digest: d.String(), Aliases: p.catalog.ListedNames(repo, d)})
 		}
 		return len(rows) < maxFound, nil
@@ -92,14 +89,14 @@ func (p homePage) findTags(ctx context.Context, s *httpguard.Session, text strin
 		}
 
 		ref.Digest = tag.Digest
-		missing, err := p.images.signatures.MissingForPull(ctx, ref)
+		missing, err := p.images.Signatures.MissingForPull(ctx, ref)
 		kind, _ := p.images.kind(ctx, ref.Repo, tag.Digest)
 
 		rows = append(rows, html.Tag{
 			Repository: string(ref.Repo),
 			Name:       string(ref.Tag),
 			Kind:       kind,
-			Bytes:      p.images.inspector.SizeForDisplay(ref.Repo, tag.Digest, tag.ImageSize),
+			Bytes:      p.images.Inspector.SizeForDisplay(ref.Repo, tag.Digest, tag.ImageSize),
 			Pushed:     tag.Pushed,
 			By:         tag.By,
 			Signed:     html.Signed{Missing: missing, Unread: err != nil},

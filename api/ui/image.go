@@ -11,12 +11,12 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/api/access/httpguard"
+	"pier/api/admin"
 	"pier/api/client"
 	"pier/api/ui/html"
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
-	"pier/images/report"
 	"pier/internal/oci"
 )
 
@@ -29,15 +29,8 @@ const (
 
 // imageViews builds the view data for images and their tags. Callers must check that the visitor may pull the images.
 type imageViews struct {
-	catalog    *images.Catalog
-	inspector  *inspect.Reader
-	gate       *images.Gate
-	signatures *images.Signatures
-	reports    *report.Reader
-	describe   func(context.Context, images.Reference, images.DescribeOptions) images.Description
-	isMirrored func(oci.Repo) bool
-	preview    func(context.Context, *httpguard.Session, client.PreviewRequest) (client.Preview, error)
-	outlook    func(context.Context, *httpguard.Session, oci.Repo, digest.Digest) (client.Outlook, error)
+	*images.Images
+	admin *admin.Admin
 }
 
 // image returns the page of an image, or its raw manifest if the query asks for that.
@@ -53,16 +46,16 @@ func (im imageViews) image(r *http.Request, s *httpguard.Session, ref reference)
 	if wantsManifest {
 		content.Manifest = d
 	}
-	if _, err := im.gate.CheckRead(r.Context(), s.Who(), content); err != nil {
+	if _, err := im.Gate.CheckRead(r.Context(), s.Who(), content); err != nil {
 		return nil, err
 	}
 
 	if wantsManifest {
-		manifest, err := im.catalog.Manifest(ref.repo, d)
+		manifest, err := im.Catalog.Manifest(ref.repo, d)
 		return html.Raw(manifest.Body), err
 	}
 
-	info, err := im.catalog.StatManifest(ref.repo, d)
+	info, err := im.Catalog.StatManifest(ref.repo, d)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +67,7 @@ func (im imageViews) image(r *http.Request, s *httpguard.Session, ref reference)
 		im.compareWithPrevious(r.Context(), &page, ref, d)
 	}
 
-	page.Untagged, err = im.outlook(r.Context(), s, ref.repo, d)
+	page.Untagged, err = im.admin.Repositories.Outlook(r.Context(), s, ref.repo, d)
 	if err != nil {
 		return nil, err
 	}
@@ -85,14 +78,15 @@ func (im imageViews) image(r *http.Request, s *httpguard.Session, ref reference)
 
 // addWarnings marks an image that is in use, and adds what deleting the page's tag would affect.
 func (im imageViews) addWarnings(ctx context.Context, s *httpguard.Session, page *html.Image) error {
-	whole, err := im.preview(ctx, s, client.PreviewRequest{Repository: page.Repository, Digests: page.Digest})
+	preview := im.admin.Repositories.Preview
+	whole, err := preview(ctx, s, client.PreviewRequest{Repository: page.Repository, Digests: page.Digest})
 	if err != nil {
 		return err
 	}
 	page.InUse = whole.InUse > 0
 
 	if page.MayDelete && whole.NeedsWarning() {
-		page.Deletion, err = im.preview(ctx, s, client.PreviewRequest{Repository: page.Repository, Tag: page.Name})
+		page.Deletion, err = preview(ctx, s, client.PreviewRequest{Repository: page.Repository, Tag: page.Name})
 	}
 	return err
 }
@@ -100,14 +94,14 @@ func (im imageViews) addWarnings(ctx context.Context, s *httpguard.Session, page
 // resolve returns the full digest of the image that ref names.
 func (im imageViews) resolve(s *httpguard.Session, ref reference) (digest.Digest, error) {
 	if ref.digest == "" {
-		return im.catalog.ResolveTag(ref.repo, ref.tag)
+		return im.Catalog.ResolveTag(ref.repo, ref.tag)
 	}
 
 	short, err := fsm.ParseShortDigest(string(ref.digest))
 	if err != nil {
 		return "", err
 	}
-	return im.catalog.CompleteDigest(s, ref.repo, short)
+	return im.Catalog.CompleteDigest(s, ref.repo, short)
 }
 
 // heading returns an image page with only its top part filled in: the image's names, its history, and the actions that
@@ -118,7 +112,7 @@ func (im imageViews) heading(s *httpguard.Session, ref reference, info fsm.Manif
 		Tag: html.Tag{
 			Repository: string(ref.repo),
 			Digest:     info.Digest.String(),
-			Aliases:    slices.DeleteFunc(im.catalog.ListedNames(ref.repo, info.Digest), isRequestedTag),
+			Aliases:    slices.DeleteFunc(im.Catalog.ListedNames(ref.repo, info.Digest), isRequestedTag),
 			Pushed:     info.Created,
 			By:         info.By,
 		},
@@ -129,7 +123,7 @@ func (im imageViews) heading(s *httpguard.Session, ref reference, info fsm.Manif
 	if ref.digest != "" {
 		// An imported image is as old as its oldest tag.
 		for _, name := range page.Aliases {
-			if tag, ok := im.catalog.Tag(ref.repo, oci.Tag(name)); ok && tag.Pushed.Before(page.Pushed) {
+			if tag, ok := im.Catalog.Tag(ref.repo, oci.Tag(name)); ok && tag.Pushed.Before(page.Pushed) {
 				page.Pushed = tag.Pushed
 			}
 		}
@@ -140,7 +134,7 @@ func (im imageViews) heading(s *httpguard.Session, ref reference, info fsm.Manif
 	page.Reference = ":" + string(ref.tag)
 	page.MayDelete = s.Stale == nil && s.MayDelete(ref.repo)
 	page.History = im.history(s, ref.repo, ref.tag, historyRows)
-	if tag, ok := im.catalog.Tag(ref.repo, ref.tag); ok {
+	if tag, ok := im.Catalog.Tag(ref.repo, ref.tag); ok {
 		page.Pushed = tag.Pushed
 		page.By = tag.By
 	}
@@ -155,13 +149,13 @@ func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *ht
 
 	repo := oci.Repo(page.Repository)
 	image := images.Reference{Repo: repo, Tag: oci.Tag(page.Name), Digest: info.Digest}
-	described := im.describe(ctx, image, images.DescribeOptions{Platform: r.URL.Query().Get("platform"), Signatures: true})
+	described := im.Describe(ctx, image, images.DescribeOptions{Platform: r.URL.Query().Get("platform"), Signatures: true})
 
 	page.Kind = html.Kind(described.Kind)
-	page.IsBuildCache = im.catalog.IsBuildCache(repo, info.Digest)
+	page.IsBuildCache = im.Catalog.IsBuildCache(repo, info.Digest)
 	page.Signed = signedOf(described.Signed)
 	page.Attachments, page.More = attachmentRows(described)
-	if subject := im.catalog.Subject(s, repo, info.Digest, described.Manifest); subject != "" {
+	if subject := im.Catalog.Subject(s, repo, info.Digest, described.Manifest); subject != "" {
 		page.Subject = im.referenceTo(repo, subject)
 	}
 
@@ -169,8 +163,8 @@ func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *ht
 	page.Platforms = described.Platforms[:min(len(described.Platforms), maxRows)]
 	page.NoPlatform = len(described.Manifest.Manifests) > 0 && described.Platform.Digest == "" && !page.IsBuildCache
 
-	page.Bytes = im.inspector.SizeForDisplay(repo, info.Digest, info.ImageSize)
-	if platform, err := im.catalog.StatManifest(repo, described.Platform.Digest); err == nil {
+	page.Bytes = im.Inspector.SizeForDisplay(repo, info.Digest, info.ImageSize)
+	if platform, err := im.Catalog.StatManifest(repo, described.Platform.Digest); err == nil {
 		page.Bytes = platform.ImageSize
 	}
 
@@ -197,7 +191,7 @@ func (im imageViews) addContents(r *http.Request, s *httpguard.Session, page *ht
 
 // referenceTo returns ":TAG" with the most specific tag of an image, or "@DIGEST" if the image has no tag.
 func (im imageViews) referenceTo(repo oci.Repo, d digest.Digest) string {
-	if names := im.catalog.ListedNames(repo, d); len(names) > 0 {
+	if names := im.Catalog.ListedNames(repo, d); len(names) > 0 {
 		return ":" + names[0]
 	}
 	return "@" + d.String()
@@ -205,7 +199,7 @@ func (im imageViews) referenceTo(repo oci.Repo, d digest.Digest) string {
 
 // description returns the description of a repository, shortened for its page.
 func (im imageViews) description(ctx context.Context, repo oci.Repo) string {
-	text := im.catalog.Description(ctx, repo)
+	text := im.Catalog.Description(ctx, repo)
 	if runes := []rune(text); len(runes) > maxDescription {
 		return string(runes[:maxDescription]) + "…"
 	}
@@ -214,12 +208,12 @@ func (im imageViews) description(ctx context.Context, repo oci.Repo) string {
 
 // compareWithPrevious marks the layers that the image d shares with the image that it replaced.
 func (im imageViews) compareWithPrevious(ctx context.Context, page *html.Image, ref reference, d digest.Digest) {
-	replaced := im.catalog.Previous(ref.repo, d, append(slices.Clone(page.Aliases), string(ref.tag)))
+	replaced := im.Catalog.Previous(ref.repo, d, append(slices.Clone(page.Aliases), string(ref.tag)))
 	if replaced == "" {
 		return
 	}
 
-	oldLayers := im.inspector.ForDisplay(ctx, ref.repo).LayerSet(replaced, page.Platform)
+	oldLayers := im.Inspector.ForDisplay(ctx, ref.repo).LayerSet(replaced, page.Platform)
 
 	previous := html.Previous{Reference: im.referenceTo(ref.repo, replaced)}
 	for i, layer := range page.Layers {

@@ -28,7 +28,7 @@ const (
 
 // listedScan returns the scan summary to show next to an image in a tag list. It uses only cached reports.
 func (im imageViews) listedScan(ctx context.Context, repo oci.Repo, d digest.Digest) *html.Reports {
-	summary, done := im.reports.Cached(ctx, report.Selection{Repo: repo, Image: d})
+	summary, done := im.Reports.Cached(ctx, report.Selection{Repo: repo, Image: d})
 	defer done()
 
 	return reportsOf(repo, summary)
@@ -55,7 +55,7 @@ func attachmentRows(described images.Description) (rows []html.Attachment, more 
 func (im imageViews) imageReports(
 	ctx context.Context, query url.Values, repo oci.Repo, d digest.Digest, platform inspect.PlatformImage,
 ) *html.Reports {
-	summary, done := im.reports.Summarize(ctx,
+	summary, done := im.Reports.Summarize(ctx,
 		report.Selection{Repo: repo, Image: d, Platform: platform.Digest, Packages: true})
 	defer done()
 

@@ -25,10 +25,7 @@ import (
 )
 
 // repositoryPages shows the tags of one repository, or one of its images.
-type repositoryPages struct {
-	*UI
-	images imageViews
-}
+type repositoryPages struct{ *UI }
 
 func (p repositoryPages) route() {
 	p.mux.Handle("GET /{name...}", p.page(needsForPath, p.named))

@@ -203,7 +203,7 @@ func (l *repositoryList) entry(repo fsm.ListedRepo) *listEntry {
 	}
 
 	// A repository keeps the name of an upstream that has been removed, as it is after a migration.
-	if repo.Upstream != "" && l.isMirrored(repo.Name) {
+	if repo.Upstream != "" && l.images.isMirrored(repo.Name) {
 		entry.upstream = repo.Upstream
 	}
 	return entry

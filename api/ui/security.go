@@ -20,10 +20,7 @@ import (
 const maxSecurityTags = 4
 
 // securityPages shows the findings and signatures of all images that the visitor may pull.
-type securityPages struct {
-	*UI
-	images imageViews
-}
+type securityPages struct{ *UI }
 
 func (p securityPages) route() {
 	p.mux.Handle("GET /-/security", p.page(needs(httpguard.Catalog), p.overview))
@@ -70,7 +67,7 @@ func (p securityPages) overview(r *http.Request, s *httpguard.Session) (html.Bod
 	for _, image := range listed {
 		row := p.row(image)
 		if page.Tab == "unsigned" {
-			row.Signed = signedOf(p.images.signatures.Describe(ctx, image.Reference))
+			row.Signed = signedOf(p.images.Signatures.Describe(ctx, image.Reference))
 		}
 		page.Rows = append(page.Rows, row)
 	}

@@ -25,25 +25,25 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 		Repository: string(repo),
 		Name:       string(tag.Tag),
 		Digest:     tag.Digest.String(),
-		Bytes:      im.inspector.SizeForDisplay(repo, tag.Digest, tag.ImageSize),
+		Bytes:      im.Inspector.SizeForDisplay(repo, tag.Digest, tag.ImageSize),
 		Pushed:     tag.Pushed,
 		By:         tag.By,
 		Pulled:     tag.Pulled,
-		Platforms:  im.inspector.ForDisplay(ctx, repo).PlatformNames(ctx, tag.Digest),
-		Signed:     signedOf(im.signatures.Describe(ctx, images.Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest})),
+		Platforms:  im.Inspector.ForDisplay(ctx, repo).PlatformNames(ctx, tag.Digest),
+		Signed:     signedOf(im.Signatures.Describe(ctx, images.Reference{Repo: repo, Tag: tag.Tag, Digest: tag.Digest})),
 	}
 
 	row.Kind, row.ORASPullsAll = im.kind(ctx, repo, tag.Digest)
 	if len(row.Platforms) == 0 {
-		row.IsBuildCache = im.catalog.IsBuildCache(repo, tag.Digest)
+		row.IsBuildCache = im.Catalog.IsBuildCache(repo, tag.Digest)
 	}
 
-	if names := im.catalog.ListedNames(repo, tag.Digest); len(names) > 0 {
+	if names := im.Catalog.ListedNames(repo, tag.Digest); len(names) > 0 {
 		row.Name = names[0]
 		row.Aliases = names[1:]
 	}
 
-	attachments := im.inspector.ForDisplay(ctx, repo).Attachments(tag.Digest)
+	attachments := im.Inspector.ForDisplay(ctx, repo).Attachments(tag.Digest)
 	for _, attachment := range attachments {
 		if !slices.Contains(row.Attached, attachment.Kind) {
 			row.Attached = append(row.Attached, attachment.Kind)
@@ -55,7 +55,7 @@ func (im imageViews) tag(ctx context.Context, repo oci.Repo, tag fsm.TagInfo) ht
 // kind returns the kind of content, and whether it is an artifact that `oras pull` downloads completely. The results
 // select the icon and the pull command in a row of a list.
 func (im imageViews) kind(ctx context.Context, repo oci.Repo, d digest.Digest) (html.Kind, bool) {
-	display := im.inspector.ForDisplay(ctx, repo)
+	display := im.Inspector.ForDisplay(ctx, repo)
 	manifest := display.Manifest(d, inspect.MaxListed)
 
 	kind := display.Kind(d, manifest)
@@ -68,7 +68,7 @@ func (im imageViews) kind(ctx context.Context, repo oci.Repo, d digest.Digest) (
 // history returns the last n changes of a tag, or nil if there are none. Visitors without the push permission see only
 // the latest change.
 func (im imageViews) history(s *httpguard.Session, repo oci.Repo, tag oci.Tag, n int) *html.History {
-	moves, err := im.catalog.History(repo, tag, n+1)
+	moves, err := im.Catalog.History(repo, tag, n+1)
 	if err != nil {
 		return nil
 	}
@@ -76,7 +76,7 @@ func (im imageViews) history(s *httpguard.Session, repo oci.Repo, tag oci.Tag, n
 		moves = moves[:1]
 	}
 
-	_, rules, err := im.catalog.PoliciesOf(repo)
+	_, rules, err := im.Catalog.PoliciesOf(repo)
 	isFixed := err == nil && rules.IsImmutable(tag) && moves[0].Digest != ""
 	mayRollBack := im.mayTag(s, repo) && !isFixed
 	isOtherTag := func(name string) bool { return name != string(tag) }
@@ -91,7 +91,7 @@ func (im imageViews) history(s *httpguard.Session, repo oci.Repo, tag oci.Tag, n
 		if move.Digest != "" {
 			row.CanReturn = mayRollBack && !move.Gone && move.Digest != moves[0].Digest
 
-			names := im.catalog.ListedNames(repo, move.Digest)
+			names := im.Catalog.ListedNames(repo, move.Digest)
 			if i := slices.IndexFunc(names, isOtherTag); i >= 0 {
 				row.Tag = names[i]
 			}
@@ -110,4 +110,11 @@ func (im imageViews) mayTag(s *httpguard.Session, repo oci.Repo) bool {
 // no quorum.
 func mayChange(s *httpguard.Session, repo oci.Repo) bool {
 	return s.Stale == nil && s.MayPush(repo)
+}
+
+// isMirrored reports whether a repository is mirrored from an upstream. Pages don't offer pushes or rollbacks for
+// mirrored repositories.
+func (im imageViews) isMirrored(repo oci.Repo) bool {
+	upstream, _ := im.admin.Repositories.Origin(repo)
+	return upstream != ""
 }

@@ -62,6 +62,7 @@ type UI struct {
 
 	cfg     Config
 	catalog *images.Catalog
+	images  imageViews
 	access  *httpguard.Control
 	admin   *admin.Admin
 	views   *html.Renderer
@@ -84,6 +85,7 @@ func New(cfg Config, control *httpguard.Control, calls *admin.Admin) (*UI, error
 		Scans:       limits.Pool{Size: int64(limits.HalfOfCores()), Queue: maxWaiting, Wait: maxWait},
 		cfg:         cfg,
 		catalog:     cfg.Images.Catalog,
+		images:      imageViews{Images: cfg.Images, admin: calls},
 		access:      control,
 		admin:       calls,
 		views:       views,
@@ -108,22 +110,10 @@ func (p *UI) routeAll() {
 	}))
 	p.routeLogin()
 
-	details := imageViews{
-		catalog:    p.catalog,
-		inspector:  p.cfg.Images.Inspector,
-		gate:       p.cfg.Images.Gate,
-		signatures: p.cfg.Images.Signatures,
-		reports:    p.cfg.Images.Reports,
-		describe:   p.cfg.Images.Describe,
-		isMirrored: p.isMirrored,
-		preview:    p.admin.Repositories.Preview,
-		outlook:    p.admin.Repositories.Outlook,
-	}
-	homePage{p, details}.route()
-	repositoryPages{p, details}.route()
-	fileDownloads{p, details}.route()
-	securityPages{p, details}.route()
-
+	homePage{p}.route()
+	repositoryPages{p}.route()
+	fileDownloads{p}.route()
+	securityPages{p}.route()
 	findPage{p}.route()
 	repositoryForms{p}.route()
 	policyPages{p}.route()

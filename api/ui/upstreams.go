@@ -13,7 +13,6 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/api/ui/html"
-	"pier/internal/oci"
 )
 
 // upstreamPages lists and edits upstream registries. If an upstream has a scheduled sync, the visitor is offered the
@@ -208,11 +207,4 @@ func parseUpstream(form url.Values) client.UpstreamRequest {
 		}
 	}
 	return req
-}
-
-// isMirrored reports whether a repository is mirrored from an upstream. Pages don't offer pushes or rollbacks for
-// mirrored repositories.
-func (p *UI) isMirrored(repo oci.Repo) bool {
-	upstream, _ := p.admin.Repositories.Origin(repo)
-	return upstream != ""
 }
