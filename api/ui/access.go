@@ -284,7 +284,8 @@ func (p accessPages) subjects(r *http.Request, s *httpguard.Session) ([]html.Sub
 	}
 
 	for _, principal := range all.Principals {
-		byName[principal.Name] = subjectOf(principal, s.Caller())
+		isSelf := principal.Name == s.Caller().Name
+		byName[principal.Name] = &html.Subject{Principal: principal, Title: principal.Name, Self: isSelf}
 		for _, name := range principal.Groups {
 			group := ensure(auth.GroupSubject(name))
 			group.Members = append(group.Members, principal.Name)
@@ -324,27 +325,6 @@ func unlistedSubject(name string) html.Subject {
 		return html.Subject{Name: name, Title: title, Kind: "group"}
 	}
 	return html.Subject{Name: name, Title: name, Kind: "account"}
-}
-
-// subjectOf converts a user or robot for display. It doesn't fill in the grants.
-func subjectOf(principal client.Principal, visitor auth.Caller) *html.Subject {
-	return &html.Subject{
-		Name:      principal.Name,
-		Title:     principal.Name,
-		Login:     principal.Login,
-		Kind:      principal.Kind,
-		Namespace: principal.Namespace,
-		Self:      principal.Name == visitor.Name,
-		Provider:  principal.Provider,
-		Bound:     principal.Bound,
-		Disabled:  principal.Disabled,
-		State:     principal.State,
-		Tokens:    principal.Tokens,
-		Expires:   principal.Expires,
-		LastUsed:  principal.LastUsed,
-		Secret:    len(principal.Secrets) > 0,
-		Groups:    principal.Groups,
-	}
 }
 
 // subjectPage shows the user, robot or group that the path names.

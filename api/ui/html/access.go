@@ -1,47 +1,21 @@
 package html
 
-import (
-	"time"
-
-	"pier/api/client"
-)
+import "pier/api/client"
 
 // Subject is anyone who can be granted permissions: a user, a robot, a group or the public.
 type Subject struct {
-	// Name identifies the subject in grants, for example "alice", "group:dev" or "anonymous".
-	Name string
+	// Principal holds the details of a user or robot. The other subjects have only a Name, as grants spell it, and a
+	// Kind, which is "group" or "public". The public subjects are "anonymous" and "authenticated". For an owner, every
+	// user or robot outside their namespaces has the kind "account".
+	client.Principal
 	// Title is the name to display, without the "group:" prefix.
 	Title string
-	// Kind is "user", "robot", "group" or "public". The public subjects are "anonymous" and "authenticated".
-	// For an owner, every user or robot outside their namespaces has the kind "account".
-	Kind string
-	// Namespace is the namespace to which a robot belongs, if any.
-	Namespace string
 	// Self reports whether the subject is the visitor's own account.
-	Self     bool
-	Disabled bool
-	Grants   []client.Grant
+	Self   bool
+	Grants []client.Grant
 
-	// Provider names the identity provider that authenticates a user. It is empty if Pier checks the password itself.
-	Provider string
-	// Bound reports whether the user has already logged in through the provider.
-	Bound bool
-	// Groups lists the groups that a user belongs to.
-	Groups []string
-	// HasGroupGrants reports whether any of those groups has a grant.
+	// HasGroupGrants reports whether any of a user's groups has a grant.
 	HasGroupGrants bool
-	Tokens         []client.PersonalToken
-
-	// Login is a second name with which a robot can log in.
-	Login string
-	// State is the status of a robot: "active", "expiring" or "expired".
-	State string
-	// Expires is when a robot expires.
-	Expires time.Time
-	// LastUsed is when a robot last authenticated. It is zero if no use has been recorded.
-	LastUsed time.Time
-	// Secret reports whether a robot has a secret.
-	Secret bool
 	// HasTrustRules reports whether a trust rule lets CI jobs log in as the robot.
 	HasTrustRules bool
 

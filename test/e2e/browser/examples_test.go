@@ -294,6 +294,7 @@ func activity() html.Activity {
 
 func subjects() []html.Subject {
 	pull := []client.Grant{{Right: "pull", Pattern: "**"}}
+	secrets := make([]client.Secret, 1)
 	out := []html.Subject{
 		{Name: "jun", Kind: "user", Groups: []string{"research"}, Provider: "corp-ldap"},
 		{Name: "mira", Kind: "user", Self: true, Groups: []string{"platform", "ops"}, Grants: []client.Grant{
@@ -308,14 +309,15 @@ func subjects() []html.Subject {
 		}}},
 		{Name: "tomas", Kind: "user", Disabled: true, Grants: pull},
 		{Name: "visitor", Kind: "user"},
-		{Name: "ci-deploy", Kind: "robot", Secret: true, State: "expiring", Expires: ago(-5 * day), Grants: []client.Grant{
-			{Right: "push", Pattern: "platform/**"}, {Right: "push", Pattern: "payments/**"},
-			{Right: "pull", Pattern: "infra/build-tools"},
-		}},
-		{Name: "ci-web", Kind: "robot", Secret: true, State: "expired", Expires: ago(2 * day), Grants: []client.Grant{{
+		{Name: "ci-deploy", Kind: "robot", Secrets: secrets, State: "expiring", Expires: ago(-5 * day),
+			Grants: []client.Grant{
+				{Right: "push", Pattern: "platform/**"}, {Right: "push", Pattern: "payments/**"},
+				{Right: "pull", Pattern: "infra/build-tools"},
+			}},
+		{Name: "ci-web", Kind: "robot", Secrets: secrets, State: "expired", Expires: ago(2 * day), Grants: []client.Grant{{
 			Right: "push", Pattern: "web/**",
 		}}},
-		{Name: "nightly-backup", Kind: "robot", Secret: true, Grants: pull},
+		{Name: "nightly-backup", Kind: "robot", Secrets: secrets, Grants: pull},
 		{Name: "github-actions", Kind: "robot", Grants: []client.Grant{{Right: "push", Pattern: "web/admin"}}},
 		{Name: "group:ops", Kind: "group", Members: []string{"mira"},
 			Grants: []client.Grant{{Right: "admin", Pattern: "**"}}},
