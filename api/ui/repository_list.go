@@ -287,21 +287,8 @@ func visibilityOf(permissions *auth.Permissions, repo string) html.Visibility {
 
 // paginate returns the up to size entries that the page shows, and sets its positions and its Previous and Next links.
 func (l *repositoryList) paginate(entries []*listEntry, size int) []*listEntry {
-	page := &l.page
-	from := min(page.View.From, max(len(entries)-1, 0))
-	to := min(from+size, len(entries))
-
-	page.First = min(from+1, to)
-	page.Last = to
-	page.Length = len(entries)
-
-	if from > 0 {
-		page.Previous = page.View.URL(max(from-size, 0))
-	}
-	if to < len(entries) {
-		page.Next = page.View.URL(to)
-	}
-	return entries[from:to]
+	l.page.Paging = pageAt(l.page.View.From, size, len(entries), l.page.View.URL)
+	return entries[l.page.First-1 : l.page.Last]
 }
 
 // rows builds a row for each repository, including the details of its newest tag.

@@ -129,17 +129,22 @@ func requestedImages(r *http.Request, list overview.ImageList) ([]overview.Liste
 func requestedPage(r *http.Request, length int) html.Paging {
 	query := r.URL.Query()
 	from, _ := strconv.Atoi(query.Get("from"))
-	from = max(min(from, length-1), 0)
-	to := min(from+PageRows, length)
 
-	linkTo := func(offset int) string {
+	return pageAt(from, PageRows, length, func(offset int) string {
 		query.Set("from", strconv.Itoa(offset))
 		return r.URL.Path + "?" + query.Encode()
-	}
+	})
+}
+
+// pageAt places a page of up to size entries, which starts at the index from, within a list of the given length. linkTo
+// returns the URL of the page that starts at another index.
+func pageAt(from, size, length int, linkTo func(offset int) string) html.Paging {
+	from = max(min(from, length-1), 0)
+	to := min(from+size, length)
 
 	paging := html.Paging{First: from + 1, Last: to, Total: length}
 	if from > 0 {
-		paging.Previous = linkTo(max(from-PageRows, 0))
+		paging.Previous = linkTo(max(from-size, 0))
 	}
 	if to < length {
 		paging.Next = linkTo(to)

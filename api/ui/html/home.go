@@ -156,10 +156,8 @@ type Repositories struct {
 	Local, Mirrored []RepositoryGroup
 	Rows            []Repository
 
-	// First and Last are the positions of this page's rows or groups, counting from 1, in a list of the given Length.
-	First, Last, Length int
-	// Previous and Next are the URLs of the adjacent pages. Each is empty if there is no such page.
-	Previous, Next string
+	// Paging counts groups if the list has them, and otherwise rows.
+	Paging
 
 	// Found and Digests list the tags and the digests that match the search. More reports that either may be truncated.
 	Found, Digests []Tag

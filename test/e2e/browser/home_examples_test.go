@@ -43,7 +43,7 @@ func home() html.Repositories {
 
 	return html.Repositories{
 		Totals: html.Totals{Count: 128, Tags: 9431, Bytes: 214 << 30},
-		View:   html.ListView{Path: "/"}, Counting: true, First: 1, Last: 15, Length: 19, Next: "/?from=15",
+		View:   html.ListView{Path: "/"}, Counting: true, First: 1, Last: 15, Total: 19, Next: "/?from=15",
 		Local: []html.RepositoryGroup{
 			platform, groupOf("web", rows[1], rows[6]), groupOf("charts", rows[3]), groupOf("research", rows[12]),
 		},
