@@ -53,11 +53,7 @@ func (p findPage) search(ctx context.Context, s *httpguard.Session, query url.Va
 		return html.Find{}, err
 	}
 
-	page.Matches = found.Matches
-	page.Aliases = found.Aliases
-	page.Names = found.Names
-	page.AliasesPending = found.AliasesPending
-	page.Searched = found.Searched
+	page.Found = found
 	if found.Next != "" {
 		query.Set("after", found.Next)
 		page.Next = "/-/find?" + query.Encode()

@@ -122,15 +122,12 @@ type File struct {
 
 // Find is the page that searches scan reports and SBOMs, like `pier scan find`.
 type Find struct {
-	client.Searched
+	client.Found
 	Text, Severity string
 	Fixable, InUse bool
-	Matches        []client.Match
-	Aliases, Names []string // see client.Found
-	AliasesPending bool
 	// SeesInUse reports that the visitor may search the images in use.
 	SeesInUse bool
-	// Next is the URL at which the search continues. It is empty on the last page.
+	// Next is the URL at which the search continues, with the cursor from Found. It is empty on the last page.
 	Next string
 }
 
