@@ -43,7 +43,7 @@ func (p repositoryPages) addTab(r *http.Request, s *httpguard.Session, page *htm
 	case "history":
 		err = p.addHistory(s, page, strings.TrimSpace(r.URL.Query().Get("tag")))
 	case "access":
-		page.Access, err = p.accessTo(s, repo)
+		page.Grants, err = p.accessTo(s, repo)
 	case "settings":
 		err = p.addSettings(r, s, page)
 	default:
@@ -150,25 +150,25 @@ func (p repositoryPages) rollbacks(s *httpguard.Session, repo oci.Repo) ([]html.
 }
 
 // accessTo says who may access a repository. As on the Access page, owners see no grant from outside their namespaces.
-func (p repositoryPages) accessTo(s *httpguard.Session, repo oci.Repo) (html.RepositoryAccess, error) {
-	var view html.RepositoryAccess
+func (p repositoryPages) accessTo(s *httpguard.Session, repo oci.Repo) ([]client.Grant, error) {
 	if !s.Manages(string(repo)) {
-		return view, apierr.New(http.StatusForbidden, apierr.Denied,
+		return nil, apierr.New(http.StatusForbidden, apierr.Denied,
 			"only administrators and the owners of its namespace can see who may access %s", repo)
 	}
 
 	snapshot, err := p.access.Snapshot()
 	if err != nil {
-		return view, err
+		return nil, err
 	}
 
+	var grants []client.Grant
 	for _, grant := range snapshot.Stored.Grants {
 		applies := grant.Right != auth.Monitor.String() && pattern.Pattern(grant.Pattern).Match(string(repo))
 		if applies && s.Manages(grant.Pattern) && !snapshot.IsSuspended(grant) {
-			view.Grants = append(view.Grants, client.Grant{Subject: grant.Subject, Right: grant.Right, Pattern: grant.Pattern})
+			grants = append(grants, client.Grant{Subject: grant.Subject, Right: grant.Right, Pattern: grant.Pattern})
 		}
 	}
-	return view, nil
+	return grants, nil
 }
 
 // saveTexts handles the form for the description and the README, which is too large for UI.form.

@@ -171,8 +171,9 @@ type Tags struct {
 	Texts client.RepositoryTexts
 
 	Visibility Visibility
-	Access     RepositoryAccess
-	Rollbacks  []Rollback
+	// Grants lists the grants that apply to the repository, as far as the visitor manages them.
+	Grants    []client.Grant
+	Rollbacks []Rollback
 	// Histories has the history of the tag that Filter names, or else those of the recently moved tags.
 	Histories []*History
 	// Trash lists recently deleted tags that the visitor may restore.

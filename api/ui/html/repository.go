@@ -1,10 +1,6 @@
 package html
 
-import (
-	"slices"
-
-	"pier/api/client"
-)
+import "slices"
 
 // Rollback is an offer to point a tag at its previous image.
 type Rollback struct {
@@ -16,12 +12,6 @@ type Rollback struct {
 type Space struct {
 	// Reclaimable only waits for garbage collection, whereas the keep-untagged rule keeps Untagged.
 	Reclaimable, Untagged int64
-}
-
-// RepositoryAccess says who may access a repository.
-type RepositoryAccess struct {
-	// Grants lists the grants that apply to the repository, as far as the visitor manages them.
-	Grants []client.Grant
 }
 
 // IsImmutable reports whether a policy protects one of the row's tags.

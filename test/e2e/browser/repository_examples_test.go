@@ -25,10 +25,10 @@ func repositoryTab(tab string) html.Tags {
 		Tab: tab, MayManage: true, MayPush: true, MayChange: true, MayTag: true, Suggested: &tags()[0],
 		Rollbacks: []html.Rollback{{Tag: "latest", To: history().Moves[1]}, {Tag: "stable", To: history().Moves[2]}},
 		Texts:     client.RepositoryTexts{Description: "The public API of the shop", Readme: readme},
-		Access: html.RepositoryAccess{Grants: []client.Grant{
+		Grants: []client.Grant{
 			{Subject: "ci-deploy", Right: "push", Pattern: "platform/api"},
 			{Subject: "group:platform", Right: "owner", Pattern: "platform/**"},
-		}},
+		},
 		Visibility: html.VisibilityPrivate,
 		Policy: html.Policy{
 			Immutable: pattern.NewTagList("v*", "!v*-rc*"), SparseIndexes: true,
