@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -39,12 +40,7 @@ func (p namespacePage) show(r *http.Request, s *httpguard.Session) (html.Body, e
 // sampleRepository returns a repository of the namespace that the visitor may pull. Only owners see a namespace
 // without one, and any name will do for them.
 func (p namespacePage) sampleRepository(ctx context.Context, s *httpguard.Session) oci.Repo {
-	sample := oci.Repo(p.name + "/a")
-	_ = s.EachRepository(ctx, string(p.name.Pattern()), "", func(repo oci.Repo) (bool, error) {
-		sample = repo
-		return false, nil
-	})
-	return sample
+	return cmp.Or(firstBelow(ctx, s, oci.Repo(p.name)), oci.Repo(p.name+"/a"))
 }
 
 // coveringPatterns returns the patterns of policies and owners that cover the whole namespace.

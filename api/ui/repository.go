@@ -50,7 +50,7 @@ func (p repositoryPages) named(r *http.Request, s *httpguard.Session) (html.Body
 
 	// Owners can set up a namespace before its first push.
 	showsEmpty := slices.Contains(s.Namespaces(), namespace) || (endsWithSlash && err != nil && s.Owns(namespace))
-	if treatAsPrefix && (showsEmpty || hasBelow(r.Context(), s, ref.repo)) {
+	if treatAsPrefix && (showsEmpty || firstBelow(r.Context(), s, ref.repo) != "") {
 		return namespacePage{homePage(p), namespace}.show(r, s)
 	}
 	if err != nil {
@@ -70,13 +70,14 @@ func (p repositoryPages) checkVisible(s *httpguard.Session, repo oci.Repo) error
 	return err
 }
 
-// hasBelow reports whether the visitor can see any repository nested under name, such as team/app under team.
-func hasBelow(ctx context.Context, s *httpguard.Session, name oci.Repo) (found bool) {
-	_ = s.EachRepository(ctx, string(name)+"/**", "", func(oci.Repo) (bool, error) {
-		found = true
+// firstBelow returns the first repository that the visitor can see nested under name, such as team/app under team. It
+// returns "" if there is none.
+func firstBelow(ctx context.Context, s *httpguard.Session, name oci.Repo) (first oci.Repo) {
+	_ = s.EachRepository(ctx, string(name)+"/**", "", func(repo oci.Repo) (bool, error) {
+		first = repo
 		return false, nil
 	})
-	return found
+	return first
 }
 
 // repository shows one tab of a repository's page.
@@ -100,7 +101,7 @@ func (p repositoryPages) repository(r *http.Request, s *httpguard.Session, repo 
 		Bytes:     info.Bytes,
 		Pulled:    info.Pulled,
 		Filter:    query.Get("filter"),
-		HasBelow:  hasBelow(r.Context(), s, repo),
+		HasBelow:  firstBelow(r.Context(), s, repo) != "",
 		Tab:       query.Get("tab"),
 		Texts:     client.RepositoryTexts{Description: info.Description},
 		MayPush:   s.MayPush(repo),
