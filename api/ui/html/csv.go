@@ -16,9 +16,6 @@ func (CSV) page() string { return "" }
 
 // encode renders the table as a CSV file. It escapes the cells of table.Rows in place.
 func (table CSV) encode() (Page, error) {
-	var body bytes.Buffer
-	writer := csv.NewWriter(&body)
-
 	for _, row := range table.Rows {
 		for i, cell := range row {
 			// Spreadsheets would evaluate a cell that starts like a formula. A leading quote turns it into plain text.
@@ -26,12 +23,11 @@ func (table CSV) encode() (Page, error) {
 				row[i] = "'" + cell
 			}
 		}
-
-		if err := writer.Write(row); err != nil {
-			return Page{}, err
-		}
 	}
-	writer.Flush()
 
+	var body bytes.Buffer
+	if err := csv.NewWriter(&body).WriteAll(table.Rows); err != nil {
+		return Page{}, err
+	}
 	return Page{Body: body.Bytes(), mediaType: "text/csv; charset=utf-8", attachment: table.Name}, nil
 }

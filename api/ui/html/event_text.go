@@ -9,11 +9,13 @@ import (
 
 // EventOf converts a single audit log line into an event.
 func EventOf(line client.AuditLine) Event {
+	tags, digest, inTarget := line.Images()
 	event := Event{
 		Time:       line.Time,
 		Who:        cmp.Or(line.Principal, line.Address, line.Kind, "anonymous"),
 		Repository: line.Repository,
-		Digest:     line.Digest,
+		Tags:       tags,
+		Digest:     digest,
 		Target:     cmp.Or(line.Target, line.Claimed),
 		Action:     line.Action,
 		Status:     line.Status,
@@ -25,9 +27,6 @@ func EventOf(line client.AuditLine) Event {
 		Incomplete: line.Incomplete,
 	}
 
-	tags, digest, inTarget := line.Images()
-	event.Tags = tags
-	event.Digest = digest
 	if inTarget {
 		event.Target = ""
 	}

@@ -1,6 +1,7 @@
 package html
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"strings"
@@ -29,15 +30,11 @@ var choices = map[string][]string{
 // PreferencesOf reads the visitor's preferences from the request's cookies, ignoring invalid values. If the visitor
 // hasn't chosen a language, PreferencesOf uses the browser's language, or English if that isn't supported.
 func PreferencesOf(r *http.Request) Preferences {
-	preferences := Preferences{
-		Language: readPreference(r, "language"),
+	return Preferences{
+		Language: cmp.Or(readPreference(r, "language"), browserLanguage(r)),
 		Theme:    readPreference(r, "theme"),
 		Keys:     readPreference(r, "keys"),
 	}
-	if preferences.Language == "" {
-		preferences.Language = browserLanguage(r)
-	}
-	return preferences
 }
 
 // readPreference returns the value of a preference's cookie, or "" if the cookie is missing or invalid.
