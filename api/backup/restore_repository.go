@@ -263,24 +263,15 @@ func (s pointSource) Images(_ context.Context, repo string) (all []transfer.Imag
 		return nil, err
 	}
 
-	for _, origin := range origins {
-		if origin.Cause != fsm.Replaced || !s.state.IsTagged(oci.Repo(repo), origin.Digest) {
-			continue
-		}
-
-		image, err := s.untaggedImage(oci.Repo(repo), origin)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, image)
-	}
-
-	return all, nil
+	origins = slices.DeleteFunc(origins, func(origin fsm.Untagged) bool {
+		return origin.Cause != fsm.Replaced || !s.state.IsTagged(oci.Repo(repo), origin.Digest)
+	})
+	return s.appendUntagged(all, oci.Repo(repo), origins)
 }
 
 // Untagged returns all manifests of a repository, in the order in which they became untagged. Only those that were
 // pinned or cached are pinned again. The others are left to the rules of the destination, which goes by their origins.
-func (s pointSource) Untagged(_ context.Context, repo string) (all []transfer.Image, err error) {
+func (s pointSource) Untagged(_ context.Context, repo string) ([]transfer.Image, error) {
 	origins, err := s.state.Origins(oci.Repo(repo))
 	if err != nil {
 		return nil, err
@@ -301,28 +292,27 @@ func (s pointSource) Untagged(_ context.Context, repo string) (all []transfer.Im
 		}
 	}
 
+	return s.appendUntagged(nil, oci.Repo(repo), origins)
+}
+
+// appendUntagged appends an image without a tag to all for each of the origins.
+func (s pointSource) appendUntagged(
+	all []transfer.Image, repo oci.Repo, origins []fsm.Untagged,
+) ([]transfer.Image, error) {
 	for _, origin := range origins {
-		image, err := s.untaggedImage(oci.Repo(repo), origin)
+		kept, err := s.state.IsKept(repo, origin.Digest)
 		if err != nil {
 			return nil, err
+		}
+
+		image := transfer.Image{Digest: origin.Digest, Expires: !kept, Origin: origin.Origin()}
+		if s.isUncached(repo, origin.Digest) {
+			image.Err = transfer.ErrNotCached
 		}
 		all = append(all, image)
 	}
 
 	return all, nil
-}
-
-func (s pointSource) untaggedImage(repo oci.Repo, origin fsm.Untagged) (transfer.Image, error) {
-	kept, err := s.state.IsKept(repo, origin.Digest)
-	if err != nil {
-		return transfer.Image{}, err
-	}
-
-	image := transfer.Image{Digest: origin.Digest, Expires: !kept, Origin: origin.Origin()}
-	if s.isUncached(repo, origin.Digest) {
-		image.Err = transfer.ErrNotCached
-	}
-	return image, nil
 }
 
 // isUncached reports whether a mirrored repository had an intact manifest without its layers. That is normal for a
