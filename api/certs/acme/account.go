@@ -40,16 +40,6 @@ func (m *Manager) loadAccount() (account, uint64, error) {
 	return acct, generation, nil
 }
 
-func (m *Manager) saveAccount(ctx context.Context, acct account, generation uint64) error {
-	body, err := json.Marshal(acct)
-	if err != nil {
-		return err
-	}
-
-	_, err = m.cfg.Store.Put(ctx, m.accountName(), body, generation)
-	return err
-}
-
 // accountKey returns the key of the cluster's ACME account, generating it if necessary. A new key is stored before it
 // is registered with the ACME server, so nodes that start at the same time end up sharing one account.
 func (m *Manager) accountKey(ctx context.Context) (*ecdsa.PrivateKey, error) {
@@ -106,7 +96,8 @@ func (m *Manager) newAccount(ctx context.Context, acct account, generation uint6
 		return err
 	}
 
-	return m.saveAccount(ctx, acct, generation)
+	_, err = m.put(ctx, m.accountName(), acct, generation)
+	return err
 }
 
 // client returns an ACME client for the cluster's account, and registers the account if necessary. Along the way, it
@@ -201,7 +192,7 @@ func (m *Manager) deactivateOld(ctx context.Context) error {
 	}
 
 	acct.Old = nil
-	err = m.saveAccount(ctx, acct, generation)
+	_, err = m.put(ctx, m.accountName(), acct, generation)
 	if errors.Is(err, ErrChanged) {
 		// Either another node has already removed the old keys, or the next order will.
 		return nil

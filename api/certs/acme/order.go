@@ -112,7 +112,7 @@ func (m *Manager) isBackingOff(r record, self string, now time.Time) bool {
 
 // save stores the attempt's record. It returns ErrChanged if another node has taken over the order.
 func (a *attempt) save(ctx context.Context) error {
-	generation, err := a.put(ctx, a.host, a.record, a.generation)
+	generation, err := a.put(ctx, a.recordName(a.host), a.record, a.generation)
 	if err != nil {
 		return err
 	}
@@ -121,13 +121,14 @@ func (a *attempt) save(ctx context.Context) error {
 	return nil
 }
 
-func (m *Manager) put(ctx context.Context, host string, r record, generation uint64) (uint64, error) {
-	body, err := json.Marshal(r)
+// put stores a record or an account as JSON. See Store.Put for the generations and errors.
+func (m *Manager) put(ctx context.Context, name string, document any, generation uint64) (uint64, error) {
+	body, err := json.Marshal(document)
 	if err != nil {
 		return 0, err
 	}
 
-	return m.cfg.Store.Put(ctx, m.recordName(host), body, generation)
+	return m.cfg.Store.Put(ctx, name, body, generation)
 }
 
 // saveResult stores the record, and retries until that succeeds, another node has taken over, or ctx is done. It tries

@@ -68,7 +68,7 @@ func (m *Manager) requestRenewal(ctx context.Context, host string) error {
 			return nil
 		}
 
-		_, err = m.put(ctx, host, state.record.renewal(), state.generation)
+		_, err = m.put(ctx, m.recordName(host), state.record.renewal(), state.generation)
 		if !errors.Is(err, ErrChanged) {
 			return err
 		}
