@@ -3,7 +3,6 @@ package limits
 import (
 	"errors"
 	"net"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -11,19 +10,9 @@ import (
 // PeerClosed reports whether the kernel knows that the peer of a TCP or Unix connection has closed or reset it. Unlike
 // a read, it sees that at once, even behind unread data. It returns false if c isn't such a connection.
 func PeerClosed(c net.Conn) bool {
-	socket, ok := c.(syscall.Conn)
-	if !ok {
-		return false
-	}
-
-	raw, err := socket.SyscallConn()
-	if err != nil {
-		return true
-	}
-
 	// The kernel reports errors and hang-ups without being asked.
 	request := []unix.PollFd{{Events: unix.POLLRDHUP}}
-	err = raw.Control(func(fd uintptr) {
+	err := withSocket(c, func(fd uintptr) {
 		request[0].Fd = int32(fd)
 		for {
 			if _, err := unix.Poll(request, 0); !errors.Is(err, unix.EINTR) {

@@ -18,7 +18,7 @@ func Delivered(c net.Conn) int64 { return int64(tcpInfo(c).Bytes_acked) }
 func Unsent(c net.Conn) int64 {
 	// A node asks after every download of a layer, and this request is cheaper than tcpInfo.
 	var unsent uint32
-	withSocket(c, func(fd uintptr) {
+	_ = withSocket(c, func(fd uintptr) {
 		if count, err := unix.IoctlGetUint32(int(fd), unix.SIOCOUTQNSD); err == nil {
 			unsent = count
 		}
@@ -74,7 +74,7 @@ func LastAcknowledged(c net.Conn) time.Time {
 // tcpInfo returns the kernel's statistics of a connection, or the zero value unless c is an open TCP connection.
 func tcpInfo(c net.Conn) unix.TCPInfo {
 	var result unix.TCPInfo
-	withSocket(c, func(fd uintptr) {
+	_ = withSocket(c, func(fd uintptr) {
 		if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
 			result = *info
 		}
@@ -83,17 +83,17 @@ func tcpInfo(c net.Conn) unix.TCPInfo {
 	return result
 }
 
-// withSocket calls use with the file descriptor of c. It does nothing unless c is an open socket.
-func withSocket(c net.Conn, use func(fd uintptr)) {
+// withSocket calls use with the file descriptor of c. It does nothing if c isn't a socket, and fails if c is closed.
+func withSocket(c net.Conn, use func(fd uintptr)) error {
 	socket, ok := c.(syscall.Conn)
 	if !ok {
-		return
+		return nil
 	}
 
 	raw, err := socket.SyscallConn()
 	if err != nil {
-		return
+		return err
 	}
 
-	_ = raw.Control(use)
+	return raw.Control(use)
 }
