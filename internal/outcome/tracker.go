@@ -132,16 +132,7 @@ func (t *Tracker) Failures() []Failure {
 }
 
 // Forget drops a Failure whose cause is known to have ended.
-func (t *Tracker) Forget(work Work) {
-	if t == nil {
-		return
-	}
-
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	delete(t.streaks, work)
-}
+func (t *Tracker) Forget(work Work) { t.Job(work, nil) }
 
 // noteFailure begins or continues a streak. The caller must hold t.mu.
 func (t *Tracker) noteFailure(work Work, now time.Time, err error) *streak {
