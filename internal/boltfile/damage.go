@@ -14,6 +14,8 @@ import (
 	"syscall"
 
 	bolt "go.etcd.io/bbolt"
+
+	"pier/internal/disk"
 )
 
 // DamagedError reports that a file is corrupt and can no longer be used.
@@ -91,9 +93,8 @@ func IsFull(err error) bool {
 		return strings.HasSuffix(text, syscall.ENOSPC.Error()) || strings.HasSuffix(text, syscall.EDQUOT.Error())
 	}
 
-	outOfSpace := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 	pathErr, ok := errors.AsType[*os.PathError](err)
-	return outOfSpace && ok && pathErr.Op != "sync"
+	return disk.IsFull(err) && ok && pathErr.Op != "sync"
 }
 
 // IsFault reports whether err means that the operating system refused to write or sync a file. That includes a full

@@ -3,11 +3,12 @@ package boltfile
 import (
 	"errors"
 	"os"
-	"syscall"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"pier/internal/disk"
 )
 
 // View opens a database file read-only, calls fn in a transaction, closes the file, and returns fn's error.
@@ -34,7 +35,7 @@ func View(path string, timeout time.Duration, fn func(*bolt.Tx) error) (err erro
 	// bbolt v1.5.0 closes a read-only file without unlocking it. A child process that has been forked but hasn't called
 	// exec yet shares the file descriptor, and would keep the lock alive.
 	defer func() {
-		unlockErr := syscall.Flock(int(file.Fd()), syscall.LOCK_UN)
+		unlockErr := disk.Unlock(file)
 		err = errors.Join(err, unlockErr, db.Close())
 	}()
 

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"container/list"
 	"math/bits"
 	"os"
@@ -128,12 +129,7 @@ func (b *Budget) end(entry *list.Element, n, queuedAtStart int64) {
 	b.changed.Broadcast()
 }
 
-func (b *Budget) currentLimit() int64 {
-	if b.limit == 0 {
-		return firstBudget
-	}
-	return b.limit
-}
+func (b *Budget) currentLimit() int64 { return cmp.Or(b.limit, firstBudget) }
 
 // Load describes how busy a disk is.
 type Load struct {

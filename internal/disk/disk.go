@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,10 +128,7 @@ func (d *Disk) result(maxAge time.Duration) (probeDone <-chan struct{}, err erro
 		}
 	}
 
-	if d.fault != nil {
-		return probeDone, d.fault
-	}
-	return probeDone, d.failure
+	return probeDone, cmp.Or(d.fault, d.failure)
 }
 
 // Hang returns an error that matches ErrHangs if a write has been running for HangTime or longer, and nil otherwise.

@@ -171,16 +171,12 @@ func ignoreNotExist(err error) error {
 // does nothing if that file doesn't exist, and fails if the permissions can't be read or set.
 func CopyMode(f *os.File, path string) error {
 	info, err := os.Stat(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
 	if err != nil {
-		return err
+		return ignoreNotExist(err)
 	}
 
-	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
-		_ = f.Chown(int(stat.Uid), int(stat.Gid)) // This may fail, because only root can change a file's owner.
-	}
+	stat := statOf(info)
+	_ = f.Chown(int(stat.Uid), int(stat.Gid)) // This may fail, because only root can change a file's owner.
 
 	return f.Chmod(info.Mode().Perm())
 }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"pier/internal/wait"
 )
 
 // maxBytes is the capacity of the queue, which is enough for about 10,000 lines. It doesn't include the batch that is
@@ -99,10 +101,7 @@ func (q *Queue) Run(ctx context.Context, resumed func(lost int64)) {
 			reported = lost
 		}
 
-		select {
-		case <-time.After(batchInterval):
-		case <-ctx.Done():
-		}
+		_ = wait.Sleep(ctx, batchInterval)
 	}
 }
 
