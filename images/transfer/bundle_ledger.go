@@ -164,10 +164,19 @@ func (s originSet) get(d digest.Digest) (origin, bool) {
 	return origin{Bundle: packed.bundle, Repositories: packed.repositories[:packed.count]}, true
 }
 
-// incrementalSource is a clusterSource that doesn't ask again about the blobs that a repository has already received.
+// incrementalSource is the source of an export. It also lists untagged images, and doesn't ask again about the blobs
+// that a repository has already received.
 type incrementalSource struct {
 	clusterSource
 	earlier originSet
+}
+
+func (s incrementalSource) Untagged(ctx context.Context, repo string) ([]Image, error) {
+	digests, err := s.UntaggedImages(ctx, repo)
+	if isUnlisted(err) {
+		return nil, err
+	}
+	return imagesOfDigests(digests), classifyPull(err)
 }
 
 func (s incrementalSource) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {

@@ -68,14 +68,6 @@ func (c clusterSource) Images(ctx context.Context, repo string) ([]Image, error)
 	return images, nil
 }
 
-func (c clusterSource) Untagged(ctx context.Context, repo string) ([]Image, error) {
-	digests, err := c.UntaggedImages(ctx, repo)
-	if isUnlisted(err) {
-		return nil, err
-	}
-	return imagesOfDigests(digests), classifyPull(err)
-}
-
 func (c clusterSource) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
 	mediaType, body, err := c.PullManifest(ctx, repo, digest.Digest(reference))
 	return mediaType, body, classifyPull(err)

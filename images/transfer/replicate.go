@@ -50,7 +50,7 @@ type Replicator struct {
 func NewReplicator(from LiveCluster, to *remote.Client, o ReplicateOptions) *Replicator {
 	return &Replicator{
 		options: o,
-		from:    replicaSource{cluster: from},
+		from:    replicaSource{clusterSource: clusterSource{from}, cluster: from},
 		to:      registryDestination{pusher: remote.NewPusher(to)},
 	}
 }

@@ -13,39 +13,16 @@ import (
 	"pier/internal/model"
 )
 
-// replicaSource adapts a LiveCluster to the Source interface. Unlike clusterSource, it lists no untagged images, and
-// its reads don't count as pulls. Otherwise a regular replication would keep every image from being retired.
-type replicaSource struct{ cluster LiveCluster }
-
-func (s replicaSource) Repositories(ctx context.Context) ([]string, error) {
-	return s.cluster.Repositories(ctx)
-}
-
-func (s replicaSource) Images(ctx context.Context, repo string) ([]Image, error) {
-	return clusterSource{s.cluster}.Images(ctx, repo)
+// replicaSource is a clusterSource whose reads don't count as pulls. Otherwise a regular replication would keep every
+// image from being retired. Unlike the source of an export, it lists no untagged images.
+type replicaSource struct {
+	clusterSource
+	cluster LiveCluster
 }
 
 func (s replicaSource) Manifest(ctx context.Context, repo, reference string) (string, []byte, error) {
 	mediaType, body, err := s.cluster.ReadManifest(ctx, repo, digest.Digest(reference))
 	return mediaType, body, classifyPull(err)
-}
-
-func (s replicaSource) Referrers(ctx context.Context, repo string, d digest.Digest) ([]digest.Digest, error) {
-	return clusterSource{s.cluster}.Referrers(ctx, repo, d)
-}
-
-func (s replicaSource) Blob(ctx context.Context, repo string, d digest.Digest) (io.ReadCloser, int64, error) {
-	return clusterSource{s.cluster}.Blob(ctx, repo, d)
-}
-
-func (s replicaSource) CheckBlob(ctx context.Context, repo string, d digest.Digest) error {
-	return clusterSource{s.cluster}.CheckBlob(ctx, repo, d)
-}
-
-func (s replicaSource) Companions(
-	ctx context.Context, repo string, images []digest.Digest,
-) ([]model.Companions, error) {
-	return s.cluster.Companions(ctx, repo, images)
 }
 
 // refresh returns the current state of a tag, which may have been listed hours ago. It returns ErrSkipTag if the tag
