@@ -21,9 +21,7 @@ import (
 // index is the index.json file of an OCI layout. The file can list hundreds of thousands of images, so this type has
 // only the fields that a transfer needs.
 type index struct {
-	SchemaVersion int          `json:"schemaVersion"`
-	MediaType     string       `json:"mediaType,omitempty"`
-	Manifests     []indexEntry `json:"manifests"`
+	Manifests []indexEntry
 }
 
 type indexEntry struct {
