@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/semaphore"
 
 	"pier/fsm"
 	"pier/images"
@@ -41,8 +42,8 @@ const (
 // out of space.
 type evictor struct {
 	m      *Mirror
-	lock   chan struct{} // held by keepFree
-	futile atomic.Bool   // The last eviction for this disk freed too little space.
+	lock   *semaphore.Weighted // held by keepFree
+	futile atomic.Bool         // The last eviction for this disk freed too little space.
 	// hasGarbage is set if some node has evicted layers whose files may still be on this disk.
 	hasGarbage atomic.Bool
 	// collectedIndex is the log index up to which removeGarbage has removed the files of deleted blobs, or 0.
@@ -166,11 +167,10 @@ var errNothingToEvict = errors.New(
 // files of deleted blobs, and evicts layers only if the cluster as a whole is out of space. Unless spares is nil, it
 // selects images that must not be evicted.
 func (e *evictor) keepFree(ctx context.Context, size int64, spares func(candidate) bool) error {
-	release, err := acquire(ctx, e.lock)
-	if err != nil {
+	if err := e.lock.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer release()
+	defer e.lock.Release(1)
 
 	usage, err := e.m.cfg.Blobs.Usage()
 	if err != nil || spareBytes(usage) >= size {

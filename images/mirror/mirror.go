@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/semaphore"
 
 	"pier/blobsync"
 	"pier/fsm"
@@ -57,8 +58,8 @@ type Mirror struct {
 	tasks      tasks
 	evictor    *evictor
 	quotas     *quotas
-	prefetches chan struct{} // semaphore for the images that are being prefetched
-	refusals   lockout.Guard // is shared with the clients of tests and dry runs
+	prefetches *semaphore.Weighted // limits the images that are being prefetched
+	refusals   lockout.Guard       // is shared with the clients of tests and dry runs
 
 	current atomic.Pointer[settings]
 	mu      sync.Mutex        // serializes reloads of the settings, and guards stats
@@ -77,11 +78,11 @@ func New(cfg Config) *Mirror {
 	m := &Mirror{
 		cfg:        cfg,
 		stats:      make(map[string]*stats),
-		prefetches: make(chan struct{}, maxPrefetches),
+		prefetches: semaphore.NewWeighted(maxPrefetches),
 	}
 	m.Syncer = &Syncer{m: m}
 	m.Updates = &PendingUpdates{m: m}
-	m.evictor = &evictor{m: m, lock: make(chan struct{}, 1)}
+	m.evictor = &evictor{m: m, lock: semaphore.NewWeighted(1)}
 	m.quotas = newQuotas(m)
 
 	cfg.Images.Gate.UseMirrors(m)
@@ -343,14 +344,4 @@ func (s blobSource) MirroredIn(d digest.Digest) ([]string, error) {
 		}
 	}
 	return slices.Compact(names), err
-}
-
-// acquire waits for a free slot in a semaphore, and returns the function that releases the slot.
-func acquire(ctx context.Context, slots chan struct{}) (release func(), err error) {
-	select {
-	case slots <- struct{}{}:
-		return func() { <-slots }, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
 }

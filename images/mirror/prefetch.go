@@ -39,11 +39,10 @@ func (r *Repository) prefetchImage(image digest.Digest) {
 // startPrefetch calls fetch in the background, unless a task with that key is running, and logs its failure.
 func (r *Repository) startPrefetch(key string, image digest.Digest, fetch func(context.Context) error) {
 	r.m.tasks.start(key, func(ctx context.Context) (any, error) {
-		release, err := acquire(ctx, r.m.prefetches)
-		if err != nil {
+		if err := r.m.prefetches.Acquire(ctx, 1); err != nil {
 			return nil, err
 		}
-		defer release()
+		defer r.m.prefetches.Release(1)
 
 		if err := fetch(remote.InBackground(ctx)); err != nil && ctx.Err() == nil {
 			r.m.cfg.Logger.Warn("can't fetch the rest of an image", "repository", r.name, "digest", image, "err", err)

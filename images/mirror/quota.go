@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/sync/semaphore"
 
 	"pier/fsm"
 	"pier/internal/model"
@@ -30,7 +31,7 @@ type quotas struct {
 	reserved map[addition]int   // the number of requests that hold each reservation
 	refused  map[string]refusal // the last refused reservation, by policy key
 
-	evicting chan struct{}        // a lock that is held during an eviction
+	evicting *semaphore.Weighted  // a lock that is held during an eviction
 	futile   map[string]time.Time // when an eviction last failed, by policy key; guarded by evicting
 }
 
@@ -58,7 +59,7 @@ func newQuotas(m *Mirror) *quotas {
 		m:        m,
 		reserved: make(map[addition]int),
 		refused:  make(map[string]refusal),
-		evicting: make(chan struct{}, 1),
+		evicting: semaphore.NewWeighted(1),
 		futile:   make(map[string]time.Time),
 	}
 }
@@ -80,11 +81,10 @@ func (q *quotas) reserve(ctx context.Context, a addition) (release func(), err e
 		return release, err
 	}
 
-	unlock, err := acquire(ctx, q.evicting)
-	if err != nil {
+	if err := q.evicting.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
-	defer unlock()
+	defer q.evicting.Release(1)
 
 	for {
 		lacking, err := q.tryReserve(a)
