@@ -99,13 +99,7 @@ func withoutScheme(address string) string {
 // Check returns a *model.SettingError if a setting is invalid or contradicts another one. The URL may still lack the
 // scheme that Mirror.Complete adds.
 func (u Upstream) Check() error {
-	for _, check := range []func() error{u.checkNames, u.checkConnection, u.checkLimits, u.checkSelection} {
-		if err := check(); err != nil {
-			return err
-		}
-	}
-
-	return nil
+	return cmp.Or(u.checkNames(), u.checkConnection(), u.checkLimits(), u.checkSelection())
 }
 
 func (u Upstream) checkNames() error {
