@@ -14,12 +14,6 @@ import (
 // reference, so only a rule that asks for these tags may delete them.
 const digestPrefix = "sha256-"
 
-// isAttachment reports whether a tag is removed together with the image that it is named after.
-func isAttachment(tag oci.Tag) bool {
-	_, ok := fsm.SubjectOfTag(tag)
-	return ok
-}
-
 // isShielded reports whether a rule may neither delete nor count a tag. That is the case if the tag begins with
 // digestPrefix, unless the rule selects it with a pattern that does so too.
 func isShielded(tag oci.Tag, rule fsm.RetentionRule) bool {

@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 )
 
 // Repository is what retention needs to know about a repository.
@@ -58,7 +59,7 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 		switch {
 		case !policy.HasRetention():
 			decisions[i] = keep("no policy deletes tags here")
-		case isAttachment(tag.Tag):
+		case inspect.IsAttachmentTag(tag.Tag):
 			decisions[i] = keep("deleted only with the image that it is attached to")
 		case isShieldedFromAll(tag.Tag, rules):
 			decisions[i] = keep("deleted only by a rule for tags that begin with " + digestPrefix)
