@@ -2,7 +2,6 @@ package inspect
 
 import (
 	"cmp"
-	"iter"
 	"path"
 	"strings"
 
@@ -45,21 +44,6 @@ var rolesBySuffix = map[string]TagRole{
 	".att":  RoleAttestation,
 	".sbom": RoleSBOM,
 	"":      RoleReferrers,
-}
-
-// attachmentTags iterates over the roles and the targets of the tags that are named after the image d. A tag that can't
-// be read makes the listing incomplete.
-func (l *listing) attachmentTags(d digest.Digest) iter.Seq2[TagRole, digest.Digest] {
-	return func(yield func(TagRole, digest.Digest) bool) {
-		for _, tag := range fsm.AttachedTags(d) {
-			target, err := l.reader.state.ResolveTag(l.repo, tag)
-			l.note(ignoreMissing(err))
-
-			if err == nil && !yield(rolesBySuffix[path.Ext(string(tag))], target) {
-				return
-			}
-		}
-	}
 }
 
 // HasSubjectOf reports whether tag is an attachment tag whose image is in the repository.
@@ -128,13 +112,10 @@ var knownArtifacts = []struct{ keyword, kind, format string }{
 
 // DescribeTagged describes the manifest d as the attachment that a tag such as sha256-….att makes of it.
 func DescribeTagged(tag oci.Tag, d digest.Digest) Attachment {
-	attachment := describeInRole(rolesBySuffix[path.Ext(string(tag))], d)
+	role := rolesBySuffix[path.Ext(string(tag))]
+	attachment := Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: d, Role: role}
 	attachment.Subject, _ = fsm.SubjectOfTag(tag)
 	return attachment
-}
-
-func describeInRole(role TagRole, d digest.Digest) Attachment {
-	return Attachment{Kind: kindsByRole[role], Type: "cosign", Digest: d, Role: role}
 }
 
 // DescribeReferrer describes a referrer as an attachment, apart from its subject.

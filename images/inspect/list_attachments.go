@@ -149,8 +149,15 @@ func (l *listing) visitAttachedTo(subject digest.Digest, visit func(Attachment) 
 	}
 	l.subjects[subject] = true
 
-	for role, target := range l.attachmentTags(subject) {
-		if role != RoleReferrers && !visit(describeInRole(role, target)) {
+	for _, tag := range fsm.AttachedTags(subject) {
+		target, err := l.reader.state.ResolveTag(l.repo, tag)
+		if err != nil {
+			l.note(ignoreMissing(err))
+			continue
+		}
+
+		attachment := DescribeTagged(tag, target)
+		if attachment.Role != RoleReferrers && !visit(attachment) {
 			return
 		}
 	}
