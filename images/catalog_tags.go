@@ -22,11 +22,8 @@ const (
 
 // Tag returns a tag together with its last move. It reports false if the tag doesn't exist or can't be read.
 func (c *Catalog) Tag(repo oci.Repo, tag oci.Tag) (fsm.TagInfo, bool) {
-	found, _, err := c.state.MatchingTags(repo, string(tag), "", 1)
-	if err != nil || len(found) == 0 || found[0].Tag != tag {
-		return fsm.TagInfo{}, false
-	}
-	return found[0], true
+	info, err := c.state.StatTag(repo, tag)
+	return info, err == nil
 }
 
 // CountAttachmentTags counts the tags such as sha256-….sig, which lists leave out. It reports false if the tags can't
