@@ -100,12 +100,7 @@ func (c *Catalog) CompleteDigest(viewer Viewer, repo oci.Repo, short fsm.ShortDi
 // Lookup returns the digest of the manifest that ref names. If the manifest doesn't exist, the error satisfies
 // IsUnknown.
 func (c *Catalog) Lookup(ref Reference) (digest.Digest, error) {
-	if ref.Tag != "" {
-		return c.state.ResolveTag(ref.Repo, ref.Tag)
-	}
-
-	info, err := c.state.StatManifest(ref.Repo, ref.Digest)
-	return info.Digest, err
+	return ref.digestIn(c.state)
 }
 
 // Names returns up to 100 tags of an image, the most specific first: 1.2.3 comes before 1.2, which comes before latest.

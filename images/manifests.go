@@ -39,6 +39,17 @@ func (r Reference) String() string {
 	return string(r.Repo) + "@" + string(r.Digest)
 }
 
+// digestIn returns the digest of the manifest that the reference names. If that manifest doesn't exist, the digest is
+// empty, and the error satisfies IsUnknown.
+func (r Reference) digestIn(state *fsm.State) (digest.Digest, error) {
+	if r.Tag != "" {
+		return state.ResolveTag(r.Repo, r.Tag)
+	}
+
+	info, err := state.StatManifest(r.Repo, r.Digest)
+	return info.Digest, err
+}
+
 // parseReference parses REPOSITORY:TAG or REPOSITORY@DIGEST.
 func parseReference(text string) (Reference, error) {
 	if name, digestText, ok := strings.Cut(text, "@"); ok {

@@ -218,8 +218,8 @@ func (m *Manifests) checkPrecondition(
 		return fsm.Condition{}, err
 	}
 
-	current, err := m.currentDigest(ref)
-	if err != nil {
+	current, err := ref.digestIn(m.state)
+	if IgnoreUnknown(err) != nil {
 		return fsm.Condition{}, err
 	}
 	if !holds(current) {
@@ -230,19 +230,6 @@ func (m *Manifests) checkPrecondition(
 		return fsm.Condition{}, nil // The content under a digest can't change, so there is nothing to verify later.
 	}
 	return fsm.Condition{Absent: current == "", Digest: current}, nil
-}
-
-// currentDigest returns the digest that ref resolves to in the local state, or "" if ref doesn't exist.
-func (m *Manifests) currentDigest(ref Reference) (digest.Digest, error) {
-	if ref.Tag != "" {
-		d, err := m.state.ResolveTag(ref.Repo, ref.Tag)
-		return d, IgnoreUnknown(err)
-	}
-
-	if _, err := m.state.StatManifest(ref.Repo, ref.Digest); err != nil {
-		return "", IgnoreUnknown(err)
-	}
-	return ref.Digest, nil
 }
 
 // replicateAndStore waits until the manifest's blobs have enough replicas, and then stores the manifest. If a blob was
