@@ -72,15 +72,26 @@ func (r *Repositories) restoreImage(ctx context.Context, caller propose.Caller, 
 	return nil
 }
 
-// restoreManifest proposes the restore of a single manifest.
+// restoreManifest proposes the restore of a single manifest. If it undoes a deletion, its events are marked as such.
 func (r *Repositories) restoreManifest(ctx context.Context, caller propose.Caller, restore fsm.RestoreManifest) error {
 	body, err := r.state.DeletedBody(restore.Repo, restore.Digest)
 	if err != nil {
 		return err
 	}
-
 	restore.Body = body
-	return r.submitRestore(ctx, caller, restore)
+
+	undoesDeletion, err := r.state.AreTrashed(restore.Repo, restore.Digest, restore.Tags...)
+	if err != nil {
+		return err
+	}
+
+	var cmd fsm.Command = restore
+	if undoesDeletion && !restore.Replace {
+		cmd = fsm.UndeleteManifest{Restore: restore}
+	}
+
+	_, err = r.commit(ctx, caller, cmd)
+	return err
 }
 
 // TrashFilter selects entries of the trash. If Tags or Digest is set, deleted repositories are left out.
@@ -262,22 +273,6 @@ func (r *Repositories) finishRestore(ctx context.Context, caller propose.Caller,
 	}
 
 	_, err := r.SetTags(ctx, caller, TagChange{Repo: repo, Digest: tag.Digest, Tags: []oci.Tag{tag.Tag}})
-	return err
-}
-
-// submitRestore proposes a restore. If it undoes a deletion, its events are marked as such.
-func (r *Repositories) submitRestore(ctx context.Context, caller propose.Caller, restore fsm.RestoreManifest) error {
-	undoesDeletion, err := r.state.AreTrashed(restore.Repo, restore.Digest, restore.Tags...)
-	if err != nil {
-		return err
-	}
-
-	if undoesDeletion && !restore.Replace {
-		_, err := r.commit(ctx, caller, fsm.UndeleteManifest{Restore: restore})
-		return err
-	}
-
-	_, err = r.commit(ctx, caller, restore)
 	return err
 }
 
