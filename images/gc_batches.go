@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"pier/fsm"
-	"pier/images/propose"
 )
 
 const (
@@ -86,18 +85,9 @@ func parseSweepProgress(text string) (sweepProgress, error) {
 }
 
 // sweepAll repeats a sweep until it removes nothing, because a layer becomes garbage only after the manifests that
-// reference it are gone. It adds the results to total, and stops early if ctx or the step ends.
+// reference it are gone. It proposes each batch with submit, adds the results to total, and stops early if ctx or the
+// step ends.
 func (r *Repositories) sweepAll(
-	ctx context.Context, caller propose.Caller, sweep fsm.Sweep, step Step, total *Collected,
-) error {
-	submit := func(batch fsm.SweepBatch) (fsm.Result, error) {
-		return r.log.ProposeWhile(ctx, caller, batch, func() error { return nil })
-	}
-	return r.sweepAllWith(ctx, submit, sweep, step, total)
-}
-
-// sweepAllWith is like sweepAll, but proposes each batch with submit.
-func (r *Repositories) sweepAllWith(
 	ctx context.Context, submit func(fsm.SweepBatch) (fsm.Result, error), sweep fsm.Sweep, step Step, total *Collected,
 ) error {
 	progress, err := parseSweepProgress(step.Resume)

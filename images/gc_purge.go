@@ -112,7 +112,7 @@ func (r *Repositories) Collect(
 	sweep := fsm.Sweep{Repo: repo, Trash: scope == CollectTrash, Untagged: scope == CollectUntagged}
 
 	submit := func(batch fsm.SweepBatch) (fsm.Result, error) { return run.submit(ctx, batch) }
-	if err := r.sweepAllWith(ctx, submit, sweep, step, &run.total); err != nil {
+	if err := r.sweepAll(ctx, submit, sweep, step, &run.total); err != nil {
 		return run.total, err
 	}
 
@@ -230,7 +230,7 @@ func (c *collection) purgeUnlisted(
 	// A step can end after the tags have left the trash, and the next one wouldn't find their builds.
 	revoked := fsm.Sweep{Repo: scope, Revoked: true}
 	if c.total.Resume != "" {
-		if err := c.sweepAllWith(ctx, submit, revoked, Step{}, &c.total); err != nil {
+		if err := c.sweepAll(ctx, submit, revoked, Step{}, &c.total); err != nil {
 			return err
 		}
 	}
@@ -261,7 +261,7 @@ func (c *collection) purgeUnlisted(
 	}
 
 	c.total.Removed += purged
-	return c.sweepAllWith(ctx, submit, revoked, Step{}, &c.total)
+	return c.sweepAll(ctx, submit, revoked, Step{}, &c.total)
 }
 
 // Purge permanently removes an image from a repository or its trash, together with the layers that no other image uses.
@@ -306,7 +306,10 @@ func (r *Repositories) Purge(
 		collected.Removed++
 	}
 
-	if err := r.sweepAll(ctx, caller, fsm.Sweep{Repo: repo, Revoked: true}, Step{}, &collected); err != nil {
+	submit := func(batch fsm.SweepBatch) (fsm.Result, error) {
+		return r.log.ProposeWhile(ctx, caller, batch, func() error { return nil })
+	}
+	if err := r.sweepAll(ctx, submit, fsm.Sweep{Repo: repo, Revoked: true}, Step{}, &collected); err != nil {
 		return collected, err
 	}
 
