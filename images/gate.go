@@ -116,7 +116,7 @@ func (g *Gate) tryPropose(ctx context.Context, caller propose.Caller, cmd fsm.Co
 	if err != nil {
 		return nil, err
 	}
-	if err := g.inspect(ctx, caller, inner, rules); err != nil {
+	if err := g.inspect(ctx, caller, inner, added, rules); err != nil {
 		return nil, err
 	}
 

@@ -113,11 +113,13 @@ func (g *Gate) CheckTags(ctx context.Context, caller propose.Caller, cmd fsm.Com
 	if err != nil {
 		return err
 	}
-	return g.inspect(ctx, caller, cmd, rules)
+	return g.inspect(ctx, caller, cmd, added, rules)
 }
 
 // inspect checks the signatures and scans of the images that a command tags. Only a stored image can pass a scan gate.
-func (g *Gate) inspect(ctx context.Context, caller propose.Caller, cmd fsm.Command, rules *tagRules) error {
+func (g *Gate) inspect(
+	ctx context.Context, caller propose.Caller, cmd fsm.Command, added addition, rules *tagRules,
+) error {
 	if rules == nil {
 		return nil
 	}
@@ -135,11 +137,6 @@ func (g *Gate) inspect(ctx context.Context, caller propose.Caller, cmd fsm.Comma
 
 	if rename, ok := cmd.(fsm.RenameRepository); ok {
 		return g.inspectRename(ctx, caller, rename)
-	}
-
-	added, err := additionOf(cmd)
-	if err != nil {
-		return err
 	}
 
 	for _, change := range added.changes {
