@@ -70,9 +70,7 @@ func (t *Tally) Add(other Tally) {
 	if other.LastScan.After(t.LastScan) {
 		t.LastScan = other.LastScan
 	}
-	if !other.OldestScan.IsZero() && (t.OldestScan.IsZero() || other.OldestScan.Before(t.OldestScan)) {
-		t.OldestScan = other.OldestScan
-	}
+	t.OldestScan = report.Earliest(t.OldestScan, other.OldestScan)
 }
 
 // UsesScanner reports whether `pier scan run` has scanned one of the images, or has tried to.
