@@ -117,7 +117,7 @@ type SavedSigner struct {
 }
 
 // Add stores a new signer, which must come from ParseSigner. It returns a *RequestError if the name is taken, or if
-// there are too many signers. A namespace's signer counts toward the limit of team; see GuardedLog.AddForTeam.
+// there are too many signers. A namespace's signer counts toward the limit of team; see AddForTeam.
 func (s *Signers) Add(
 	ctx context.Context, caller propose.Caller, team pattern.Namespace, signer Signer,
 ) (SavedSigner, error) {

@@ -125,7 +125,7 @@ func (ws *Webhooks) check(hook Webhook) error {
 }
 
 // Add stores a new webhook, which receives only future events. A namespace's webhook counts toward the limit of team;
-// see propose.GuardedLog.AddForTeam. Add returns a *model.SettingError for invalid settings, and fsm.ErrDocumentExists
+// see images.AddForTeam. Add returns a *model.SettingError for invalid settings, and fsm.ErrDocumentExists
 // if the name is taken.
 func (ws *Webhooks) Add(ctx context.Context, caller propose.Caller, team pattern.Namespace, hook Webhook) error {
 	existing, err := ws.latest(ctx, caller)
