@@ -278,25 +278,20 @@ func (s *State) IsOrphan(key model.ObjectKey) (bool, error) {
 func selectFrom[T any](
 	s *State, table []byte, start string, convert func(tx *bolt.Tx, k string) (T, bool, error),
 ) iter.Seq2[T, error] {
-	return paginate(start, func(after string) (values []T, next string, err error) {
-		err = s.applier.view(func(tx *bolt.Tx) error {
-			keys, more := page[string](tx, table, nil, after, ObjectBatch)
-			if more {
-				next = keys[len(keys)-1]
-			}
+	return s.queryPages(start, func(tx *bolt.Tx, after string) ([]T, string, error) {
+		keys, more := page[string](tx, table, nil, after, ObjectBatch)
 
-			for _, k := range keys {
-				value, isSelected, err := convert(tx, k)
-				if err != nil {
-					return err
-				}
-				if isSelected {
-					values = append(values, value)
-				}
+		var values []T
+		for _, k := range keys {
+			value, isSelected, err := convert(tx, k)
+			if err != nil {
+				return nil, "", err
 			}
-			return nil
-		})
-		return values, next, err
+			if isSelected {
+				values = append(values, value)
+			}
+		}
+		return values, lastIfMore(keys, more), nil
 	})
 }
 

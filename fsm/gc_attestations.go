@@ -18,27 +18,22 @@ import (
 // The iterator yields an error only if the state can't be read.
 func (s *State) LeftoverAttestations(hour uint32) iter.Seq2[DeleteManifest, error] {
 	// Each page has one result, so that a lease which a client renews during the loop still counts.
-	return paginate("", func(from string) (found []DeleteManifest, next string, err error) {
-		err = s.applier.view(func(tx *bolt.Tx) error {
-			cursor := tx.Bucket(tableDue).Cursor()
-			examined := 0
+	return s.queryPages("", func(tx *bolt.Tx, from string) (found []DeleteManifest, next string, err error) {
+		cursor := tx.Bucket(tableDue).Cursor()
+		examined := 0
 
-			for k, _ := cursor.Seek([]byte(from)); k != nil && expiryHour(k) <= hour; k, _ = cursor.Next() {
-				if len(found) > 0 || examined == iteratorPage {
-					next = string(k)
-					return nil
-				}
-				examined++
-
-				it := parseItem(k[leaseBytes:])
-				if name := nameIfLeftover(tx, it); name != "" && expiryHour(k) != revokedHour {
-					found = append(found, DeleteManifest{Repo: name, Digest: hash(it.name).digest()})
-				}
+		for k, _ := cursor.Seek([]byte(from)); k != nil && expiryHour(k) <= hour; k, _ = cursor.Next() {
+			if len(found) > 0 || examined == iteratorPage {
+				return found, string(k), nil
 			}
-			return nil
-		})
+			examined++
 
-		return found, next, err
+			it := parseItem(k[leaseBytes:])
+			if name := nameIfLeftover(tx, it); name != "" && expiryHour(k) != revokedHour {
+				found = append(found, DeleteManifest{Repo: name, Digest: hash(it.name).digest()})
+			}
+		}
+		return found, "", nil
 	})
 }
 

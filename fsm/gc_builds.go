@@ -85,40 +85,35 @@ func (s *State) Collectable(name oci.Repo) iter.Seq2[Leased, error] {
 func (s *State) leased(
 	table []byte, keyPrefix func(*bolt.Tx) []byte, itemOf func(k []byte) (item, bool), include func(item, Leased) bool,
 ) iter.Seq2[Leased, error] {
-	return paginate("", func(from string) (page []Leased, next string, err error) {
-		err = s.applier.view(func(tx *bolt.Tx) error {
-			prefix := keyPrefix(tx)
-			cursor := tx.Bucket(table).Cursor()
-			examined := 0
+	return s.queryPages("", func(tx *bolt.Tx, from string) (page []Leased, next string, err error) {
+		prefix := keyPrefix(tx)
+		cursor := tx.Bucket(table).Cursor()
+		examined := 0
 
-			for k, _ := cursor.Seek([]byte(max(from, string(prefix)))); k != nil; k, _ = cursor.Next() {
-				if !bytes.HasPrefix(k, prefix) {
-					return nil
-				}
-
-				it, isSelected := itemOf(k)
-				if !isSelected {
-					return nil
-				}
-				if examined >= iteratorPage {
-					next = string(k)
-					return nil
-				}
-
-				found, err := readLeased(tx, it)
-				if err != nil {
-					return err
-				}
-
-				examined += 1 + len(found.Parts)
-				if found.Digest != "" && include(it, found) {
-					page = append(page, found)
-				}
+		for k, _ := cursor.Seek([]byte(max(from, string(prefix)))); k != nil; k, _ = cursor.Next() {
+			if !bytes.HasPrefix(k, prefix) {
+				break
 			}
-			return nil
-		})
 
-		return page, next, err
+			it, isSelected := itemOf(k)
+			if !isSelected {
+				break
+			}
+			if examined >= iteratorPage {
+				return page, string(k), nil
+			}
+
+			found, err := readLeased(tx, it)
+			if err != nil {
+				return nil, "", err
+			}
+
+			examined += 1 + len(found.Parts)
+			if found.Digest != "" && include(it, found) {
+				page = append(page, found)
+			}
+		}
+		return page, "", nil
 	})
 }
 

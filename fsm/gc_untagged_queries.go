@@ -138,12 +138,8 @@ func (w Waking) usedBefore(policy Policy, hour uint32) uint32 {
 // or end. The cost doesn't depend on how many images stay dormant. The iterator yields an error only if the state can't
 // be read.
 func (s *State) DueWakings(name oci.Repo, waking Waking) iter.Seq2[WakeUntagged, error] {
-	return paginate("", func(from string) (due []WakeUntagged, next string, err error) {
-		err = s.applier.view(func(tx *bolt.Tx) (err error) {
-			due, next, err = nextWaking(tx, name, waking, []byte(from))
-			return err
-		})
-		return due, next, err
+	return s.queryPages("", func(tx *bolt.Tx, from string) ([]WakeUntagged, string, error) {
+		return nextWaking(tx, name, waking, []byte(from))
 	})
 }
 

@@ -28,7 +28,7 @@ func (s *State) FinalizeCommand(level int) (Finalize, error) {
 	}
 
 	found := map[role]map[digest.Digest]bool{roleBuildCache: {}, roleStatement: {}}
-	for manifest, err := range paginate("", s.rolesFrom) {
+	for manifest, err := range s.queryPages("", rolesFrom) {
 		if err != nil {
 			return Finalize{}, err
 		}
@@ -56,27 +56,23 @@ type manifestRole struct {
 
 // rolesFrom examines a page of manifests from a key in tableBodies on. It returns the build caches, and the statements
 // that are no longer tied to an image. It skips a damaged manifest.
-func (s *State) rolesFrom(from string) (found []manifestRole, next string, err error) {
-	err = s.applier.view(func(tx *bolt.Tx) error {
-		cursor := tx.Bucket(tableBodies).Cursor()
-		examined := 0
+func rolesFrom(tx *bolt.Tx, from string) (found []manifestRole, next string, err error) {
+	cursor := tx.Bucket(tableBodies).Cursor()
+	examined := 0
 
-		for k, _ := cursor.Seek([]byte(from)); k != nil; k, _ = cursor.Next() {
-			if examined == iteratorPage {
-				next = string(k)
-				return nil
-			}
-			examined++
-
-			it := manifestItem(leadingRepo(k), hash(k[repoBytes:]))
-			if role := storedRole(tx, it); role != roleImage {
-				found = append(found, manifestRole{digest: hash(it.name).digest(), role: role})
-			}
+	for k, _ := cursor.Seek([]byte(from)); k != nil; k, _ = cursor.Next() {
+		if examined == iteratorPage {
+			return found, string(k), nil
 		}
-		return nil
-	})
+		examined++
 
-	return found, next, err
+		it := manifestItem(leadingRepo(k), hash(k[repoBytes:]))
+		if role := storedRole(tx, it); role != roleImage {
+			found = append(found, manifestRole{digest: hash(it.name).digest(), role: role})
+		}
+	}
+
+	return found, "", nil
 }
 
 func storedRole(tx *bolt.Tx, it item) role {

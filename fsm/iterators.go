@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/opencontainers/go-digest"
+	bolt "go.etcd.io/bbolt"
 
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -113,6 +114,19 @@ func paginate[T any, Cursor ~string](start Cursor, readPage func(Cursor) ([]T, C
 			cursor = next
 		}
 	}
+}
+
+// queryPages is like paginate, but runs each call of readPage in a read transaction of its own.
+func (s *State) queryPages[T any](
+	start string, readPage func(tx *bolt.Tx, from string) ([]T, string, error),
+) iter.Seq2[T, error] {
+	return paginate(start, func(from string) (items []T, next string, err error) {
+		err = s.applier.view(func(tx *bolt.Tx) (err error) {
+			items, next, err = readPage(tx, from)
+			return err
+		})
+		return items, next, err
+	})
 }
 
 // lastIfMore returns the last item of a page if another page follows, and otherwise the zero value.

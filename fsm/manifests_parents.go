@@ -123,20 +123,16 @@ func (s *State) IndexesOfAny(name oci.Repo, manifests []digest.Digest) ([]digest
 // indexesListing iterates over the indexes that list the manifest d, newest first. It decrements the budget for each
 // manifest that it examines, and stops at zero.
 func (s *State) indexesListing(name oci.Repo, d digest.Digest, budget *int) iter.Seq2[Parent, error] {
-	return paginate(pastNewest, func(before string) (parents []Parent, next string, err error) {
-		err = s.applier.view(func(tx *bolt.Tx) error {
-			repo := findRepo(tx, name)
-			keys := newestParents(tx, repo, hashOf(d), before, min(parentPage, *budget))
+	return s.queryPages(pastNewest, func(tx *bolt.Tx, before string) (parents []Parent, next string, err error) {
+		repo := findRepo(tx, name)
+		keys := newestParents(tx, repo, hashOf(d), before, min(parentPage, *budget))
 
-			*budget -= len(keys)
-			if len(keys) == parentPage {
-				next = keys[len(keys)-1]
-			}
+		*budget -= len(keys)
+		if len(keys) == parentPage {
+			next = keys[len(keys)-1]
+		}
 
-			parents, err = indexesAmong(tx, repo, keys)
-			return err
-		})
-
+		parents, err = indexesAmong(tx, repo, keys)
 		return parents, next, err
 	})
 }

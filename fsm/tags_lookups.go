@@ -80,16 +80,12 @@ func (s *State) MatchingTags(name oci.Repo, glob, from string, limit int) (tags 
 // EachTag calls visit for each tag of a repository, in byte order. Like the iterators, it reads one page in each
 // transaction. EachTag fails only if the state can't be read.
 func (s *State) EachTag(name oci.Repo, visit func(TagAt)) error {
-	readPage := func(from string) (tags []storedTag, next string, err error) {
-		err = s.applier.view(func(tx *bolt.Tx) error {
-			tags, next = scanTags(tx, findRepo(tx, name), "*", from, iteratorPage)
-			return nil
-		})
-
-		return tags, next, err
+	readPage := func(tx *bolt.Tx, from string) ([]storedTag, string, error) {
+		tags, next := scanTags(tx, findRepo(tx, name), "*", from, iteratorPage)
+		return tags, next, nil
 	}
 
-	for tag, err := range paginate("", readPage) {
+	for tag, err := range s.queryPages("", readPage) {
 		if err != nil {
 			return err
 		}
@@ -115,19 +111,12 @@ const imagePage = 250
 // reveal the digest of an untagged image never count; see NamesUntagged. The iterator yields an error only if the state
 // can't be read.
 func (s *State) AllTaggedImages(name oci.Repo, after string, include func(oci.Tag) bool) iter.Seq2[TaggedImage, error] {
-	return paginate(after+separator, func(from string) (images []TaggedImage, next string, err error) {
-		err = s.applier.view(func(tx *bolt.Tx) error {
-			repo := findRepo(tx, name)
+	return s.queryPages(after+separator, func(tx *bolt.Tx, from string) ([]TaggedImage, string, error) {
+		repo := findRepo(tx, name)
+		tags, next := scanTags(tx, repo, "*", from, imagePage)
 
-			var tags []storedTag
-			tags, next = scanTags(tx, repo, "*", from, imagePage)
-
-			counts := func(tag oci.Tag) bool { return include(tag) && !namesUntagged(tx, name, tag) }
-			images = newImageReader(tx, repo).imagesOf(tags, counts)
-			return nil
-		})
-
-		return images, next, err
+		counts := func(tag oci.Tag) bool { return include(tag) && !namesUntagged(tx, name, tag) }
+		return newImageReader(tx, repo).imagesOf(tags, counts), next, nil
 	})
 }
 
