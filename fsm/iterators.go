@@ -7,7 +7,6 @@ import (
 	"github.com/opencontainers/go-digest"
 	bolt "go.etcd.io/bbolt"
 
-	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -76,15 +75,6 @@ func (s *State) ManifestsAfter(repo oci.Repo, after digest.Digest) iter.Seq2[dig
 	return paginate(after, func(after digest.Digest) ([]digest.Digest, digest.Digest, error) {
 		page, more, err := s.Manifests(repo, after, iteratorPage)
 		return page, lastIfMore(page, more), err
-	})
-}
-
-// AllBlobs iterates over the blobs of all repositories, sorted by digest. It yields an error if the state can't be
-// read.
-func (s *State) AllBlobs() iter.Seq2[model.Blob, error] {
-	return paginate("", func(after digest.Digest) ([]model.Blob, digest.Digest, error) {
-		page, more, err := s.Blobs(after, iteratorPage)
-		return page, lastIfMore(page, more).Digest, err
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/opencontainers/go-digest"
 
+	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -55,12 +56,17 @@ func TestIteratorsCrossPages(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	blobs := paginate("", func(after digest.Digest) ([]model.Blob, digest.Digest, error) {
+		page, more, err := s.Blobs(after, iteratorPage)
+		return page, lastIfMore(page, more).Digest, err
+	})
+
 	for name, got := range map[string]int{
 		"repositories": len(collect(t, s.AllRepositories("team/", ""))),
 		"tags":         len(collect(t, s.AllTags("app", ""))),
 		"tags by time": len(collect(t, s.AllTagsByTime("app"))),
 		"manifests":    len(collect(t, s.AllManifests("app"))),
-		"blobs":        len(collect(t, s.AllBlobs())),
+		"blobs":        len(collect(t, blobs)),
 	} {
 		if got != count {
 			t.Errorf("got %d %s, want %d", got, name, count)
