@@ -1,9 +1,6 @@
 package fsm
 
-import (
-	"encoding/binary"
-	"time"
-)
+import "time"
 
 // RobotUse says when a robot authenticated.
 type RobotUse struct {
@@ -32,21 +29,13 @@ func (cmd RecordRobotUses) apply(c *change) (Result, error) {
 		c.getRecord(tableDocuments, key(KindRobotUse, use.Name), &stored)
 
 		// A time in the future comes from a wrong clock, and must not hide later uses.
-		previous := timeOfUse(stored)
+		previous := parseNumber(stored.Body)
 		if use.At > previous || previous > c.now {
 			c.putMarker(KindRobotUse, use.Name, number(min(use.At, c.now)))
 		}
 	}
 
 	return Done{}, nil
-}
-
-// timeOfUse decodes a document of KindRobotUse to Unix milliseconds. It returns 0 if the document holds no time.
-func timeOfUse(doc Document) uint64 {
-	if len(doc.Body) != 8 {
-		return 0
-	}
-	return binary.BigEndian.Uint64(doc.Body)
 }
 
 // RobotUses maps the names of robots to their last recorded use. It fails only if the state can't be read.
@@ -58,7 +47,7 @@ func (s *State) RobotUses() (map[string]time.Time, error) {
 
 	uses := make(map[string]time.Time, len(documents))
 	for _, doc := range documents {
-		uses[doc.Name] = FromMillis(timeOfUse(doc))
+		uses[doc.Name] = FromMillis(parseNumber(doc.Body))
 	}
 	return uses, nil
 }

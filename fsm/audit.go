@@ -28,12 +28,7 @@ func auditKey(kind byte, parts ...[]byte) []byte {
 
 // auditNumber returns a number from tableAudit, or 0 if the key doesn't exist.
 func auditNumber(tx *bolt.Tx, k []byte) uint64 {
-	value := tx.Bucket(tableAudit).Get(k)
-	if len(value) != 8 {
-		return 0
-	}
-
-	return binary.BigEndian.Uint64(value)
+	return parseNumber(tx.Bucket(tableAudit).Get(k))
 }
 
 // AuditRecord is an entry of the replicated audit log.

@@ -180,14 +180,18 @@ func read[T any](tx *bolt.Tx, table, k []byte) (rec T, found bool, err error) {
 	return rec, true, err
 }
 
-// readNumber returns a number from tableMeta, or 0 if the key doesn't exist.
-func readNumber(tx *bolt.Tx, k []byte) uint64 {
-	value := tx.Bucket(tableMeta).Get(k)
+// parseNumber reverses number. It returns 0 for a missing value, and for one of another length.
+func parseNumber(value []byte) uint64 {
 	if len(value) != 8 {
 		return 0
 	}
 
 	return binary.BigEndian.Uint64(value)
+}
+
+// readNumber returns a number from tableMeta, or 0 if the key doesn't exist.
+func readNumber(tx *bolt.Tx, k []byte) uint64 {
+	return parseNumber(tx.Bucket(tableMeta).Get(k))
 }
 
 // maxID is the maximum length of an ID, in bytes.
