@@ -244,10 +244,7 @@ func (c *change) noteChange(cmd Command) {
 
 // Bucket returns the bucket's record. It fails only if the state can't be read.
 func (s *State) Bucket() (Bucket, error) {
-	return s.query(func(tx *bolt.Tx) (Bucket, error) {
-		bucket, _, err := read[Bucket](tx, tableMeta, keyBucket)
-		return bucket, err
-	})
+	return s.record[Bucket](tableMeta, keyBucket)
 }
 
 // BucketProgress says how far the work on the bucket has come.

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	bolt "go.etcd.io/bbolt"
-
 	"pier/internal/model"
 )
 
@@ -224,10 +222,7 @@ func (s *State) readReplication() replicationRecord {
 		return cached.record
 	}
 
-	record, err := s.query(func(tx *bolt.Tx) (replicationRecord, error) {
-		record, _, err := read[replicationRecord](tx, tableSettings, []byte(SettingReplication))
-		return record, err
-	})
+	record, err := s.record[replicationRecord](tableSettings, []byte(SettingReplication))
 	if err != nil && cached != nil {
 		return cached.record
 	}

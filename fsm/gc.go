@@ -487,10 +487,7 @@ type GCStats struct {
 
 // GCStats returns the statistics of garbage collection. It fails only if the state can't be read.
 func (s *State) GCStats() (GCStats, error) {
-	return s.query(func(tx *bolt.Tx) (GCStats, error) {
-		stats, _, err := read[GCStats](tx, tableMeta, keyCollection)
-		return stats, err
-	})
+	return s.record[GCStats](tableMeta, keyCollection)
 }
 
 // SweepRemoves reports whether a routine sweep in the given cluster hour would remove anything, rather than only end

@@ -366,10 +366,7 @@ func FromMillis[T int64 | uint64](ms T) time.Time {
 // Counts returns how many repositories, manifests, tags and blobs the registry has. It fails only if the state can't be
 // read.
 func (s *State) Counts() (Counts, error) {
-	return s.query(func(tx *bolt.Tx) (Counts, error) {
-		counts, _, err := read[Counts](tx, tableMeta, keyCounts)
-		return counts, err
-	})
+	return s.record[Counts](tableMeta, keyCounts)
 }
 
 func nameUnknown(name oci.Repo) error {

@@ -139,6 +139,14 @@ func (s *State) Term() (uint64, error) {
 	})
 }
 
+// record returns a decoded record of the state, or the zero value if the key doesn't exist.
+func (s *State) record[T any](table, k []byte) (T, error) {
+	return s.query(func(tx *bolt.Tx) (T, error) {
+		rec, _, err := read[T](tx, table, k)
+		return rec, err
+	})
+}
+
 // query runs fn in a read transaction and returns its result.
 func (s *State) query[T any](fn func(*bolt.Tx) (T, error)) (T, error) {
 	var result T
