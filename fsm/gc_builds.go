@@ -261,7 +261,7 @@ func (s *State) WasUntaggedByPolicy(name oci.Repo, d digest.Digest) (bool, error
 		tags := keysBelow[oci.Tag](tx, tableTagged, repo.trash().key(string(hashOf(d))), maxTagsDeleted)
 
 		for _, tag := range tags {
-			deleted, err := deletedItem(tx, deletedTagItem(repo, tag))
+			deleted, err := deletedItem(tx, name, deletedTagItem(repo, tag))
 			if err != nil || deleted.By != ByPolicy {
 				return false, err
 			}

@@ -63,11 +63,10 @@ func (s *State) Trash(name oci.Repo, after string, limit int) (items []Deleted, 
 					continue
 				}
 
-				deleted, err := deletedItem(tx, item{repo: trash, kind: part.kind, name: k})
+				deleted, err := deletedItem(tx, name, item{repo: trash, kind: part.kind, name: k})
 				if err != nil {
 					return err
 				}
-				deleted.Repo = name
 				items = append(items, deleted)
 			}
 
@@ -95,11 +94,10 @@ func (s *State) TrashedTags(name oci.Repo, glob, from string, limit int) (items 
 		var tags []storedTag
 		tags, next = scanTags(tx, repo.trash(), glob, from, limit)
 		for _, tag := range tags {
-			deleted, err := deletedItem(tx, deletedTagItem(repo, tag.name))
+			deleted, err := deletedItem(tx, name, deletedTagItem(repo, tag.name))
 			if err != nil {
 				return err
 			}
-			deleted.Repo = name
 			items = append(items, deleted)
 		}
 
@@ -128,11 +126,10 @@ func (s *State) TrashedImages(name oci.Repo, short ShortDigest) ([]Deleted, erro
 				continue
 			}
 
-			deleted, err := deletedItem(tx, it)
+			deleted, err := deletedItem(tx, name, it)
 			if err != nil {
 				return nil, err
 			}
-			deleted.Repo = name
 			items = append(items, deleted)
 		}
 
@@ -140,9 +137,9 @@ func (s *State) TrashedImages(name oci.Repo, short ShortDigest) ([]Deleted, erro
 	})
 }
 
-// deletedItem describes a tag or a manifest in the trash. It leaves the Repo field empty.
-func deletedItem(tx *bolt.Tx, it item) (Deleted, error) {
-	deleted := Deleted{Until: leaseEnd(tx, it)}
+// deletedItem describes a tag or a manifest in the trash of the named repository.
+func deletedItem(tx *bolt.Tx, name oci.Repo, it item) (Deleted, error) {
+	deleted := Deleted{Repo: name, Until: leaseEnd(tx, it)}
 	h := hash(it.name)
 
 	if it.kind == kindTag {
