@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
+	"maps"
 	"math"
 	"slices"
 
@@ -38,9 +39,7 @@ func (s *State) FinalizeCommand(level int) (Finalize, error) {
 		}
 	}
 
-	for d := range found[roleBuildCache] {
-		cmd.BuildCaches = append(cmd.BuildCaches, d)
-	}
+	cmd.BuildCaches = slices.Collect(maps.Keys(found[roleBuildCache]))
 	for d := range found[roleStatement] {
 		if len(cmd.BuildCaches)+len(cmd.Statements) < maxFinalizedRoles {
 			cmd.Statements = append(cmd.Statements, d)

@@ -167,8 +167,7 @@ func (w *blobWalk) visitManifest(h hash) error {
 			return ErrTooManyManifests
 		}
 
-		isIndex := manifest.MediaType == oci.TypeOCIIndex || manifest.MediaType == oci.TypeDockerList
-		if manifest.Partial && !isIndex {
+		if manifest.Partial && !isIndex(manifest) {
 			w.found.Partial = append(w.found.Partial, h.digest())
 		}
 

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"maps"
 	"math"
@@ -343,9 +344,7 @@ func (s *State) StoredImages(name oci.Repo) ([]StoredImage, error) {
 			}
 
 			err := unreferenced.add(tx, repo, h, map[hash]bool{})
-			if firstErr == nil {
-				firstErr = err
-			}
+			firstErr = cmp.Or(firstErr, err)
 		}
 
 		return append(images, unreferenced), firstErr

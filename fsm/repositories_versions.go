@@ -208,7 +208,7 @@ func (w stampWalk) addReferences(record []byte) ([]hash, error) {
 	if err := decode(record, &manifest); err != nil {
 		return nil, err
 	}
-	if manifest.MediaType == oci.TypeOCIIndex || manifest.MediaType == oci.TypeDockerList {
+	if isIndex(manifest) {
 		return manifest.Needs, nil
 	}
 
