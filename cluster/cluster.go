@@ -22,13 +22,13 @@ import (
 	"pier/internal/model"
 )
 
-// Cluster is this node's view of the cluster. It has the methods that describe the node, and the administrative
-// commands of membership. It is safe for concurrent use.
+// Cluster is this node's view of the cluster. It has the methods that describe the node, the administrative commands of
+// membership, and the proposals of forwarder. It is safe for concurrent use.
 type Cluster struct {
 	*node
 	*membership
+	*forwarder
 
-	forwarder     *forwarder
 	reader        *reader
 	leaseKeeper   *leaseKeeper
 	voteKeeper    *voteKeeper

@@ -47,12 +47,8 @@ type noForwardKey struct{}
 
 // Propose commits a command like Append, and then waits up to five seconds for this node to apply it, so that the
 // caller can read its own write. Propose returns the same results and errors as Append.
-func (c *Cluster) Propose(ctx context.Context, cmd []byte) (result []byte, index uint64, err error) {
-	return c.forwarder.propose(ctx, cmd)
-}
-
-func (f *forwarder) propose(ctx context.Context, cmd []byte) (result []byte, index uint64, err error) {
-	result, index, err = f.appendEntry(ctx, cmd)
+func (f *forwarder) Propose(ctx context.Context, cmd []byte) (result []byte, index uint64, err error) {
+	result, index, err = f.Append(ctx, cmd)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -73,11 +69,7 @@ func (f *forwarder) propose(ctx context.Context, cmd []byte) (result []byte, ind
 // If Append returns ErrNoQuorum or a *model.UnavailableError, the command may or may not be applied. Append returns
 // ErrNotMember if this node was removed from the cluster. Before each attempt, it runs the late.Checks of ctx. If one
 // fails, Append returns its error, and an earlier attempt may or may not have succeeded.
-func (c *Cluster) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
-	return c.forwarder.appendEntry(ctx, cmd)
-}
-
-func (f *forwarder) appendEntry(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
+func (f *forwarder) Append(ctx context.Context, cmd []byte) ([]byte, uint64, error) {
 	// A command that was derived from a damaged or outdated state would carry its faults to all nodes.
 	if err := f.node.state.Halted(); err != nil {
 		return nil, 0, err
@@ -234,11 +226,7 @@ const (
 // error if any member, dead or alive, doesn't confirm that in time.
 //
 // Members that aren't usable get a shorter timeout; see peerstats.Health.
-func (c *Cluster) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
-	return c.forwarder.waitAppliedEverywhere(ctx, index)
-}
-
-func (f *forwarder) waitAppliedEverywhere(ctx context.Context, index uint64) error {
+func (f *forwarder) WaitAppliedEverywhere(ctx context.Context, index uint64) error {
 	var group errgroup.Group
 	for _, server := range f.node.raft.Servers() {
 		id := model.NodeID(server.ID)

@@ -159,7 +159,7 @@ func TestRepeatedCommandAppliesOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			if _, _, err := m.cluster.forwarder.propose(t.Context(), data); err != nil {
+			if _, _, err := m.cluster.Propose(t.Context(), data); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -341,7 +341,7 @@ func propose(ctx context.Context, to *Cluster, c command) (string, error) {
 		return "", err
 	}
 
-	raw, _, err := to.forwarder.propose(ctx, data)
+	raw, _, err := to.Propose(ctx, data)
 	if err != nil {
 		return "", err
 	}
