@@ -173,9 +173,9 @@ func (h *handover) measure(ctx context.Context, id model.NodeID) (report, error)
 		return report{}, errSilent
 	}
 
-	return askToMeasure(ctx, func(ctx context.Context, name string, request, response any) error {
-		return h.node.peers.call(ctx, id, name, request, response)
-	})
+	var r report
+	err := h.node.peers.call(ctx, id, "measure", struct{}{}, &r)
+	return r, err
 }
 
 // newContest collects the voters' reports, which takes up to two seconds.

@@ -188,9 +188,6 @@ func (p *peers) newDedicatedTransport() *http.Transport {
 	return &http.Transport{DialContext: p.dial, MaxIdleConnsPerHost: 8, IdleConnTimeout: 5 * time.Minute}
 }
 
-// callFunc sends an RPC to one particular node, which it may know by its ID or by its address.
-type callFunc func(ctx context.Context, name string, request, response any) error
-
 // call sends an RPC to a member and decodes the result into response. A nil response discards the result.
 func (p *peers) call(ctx context.Context, id model.NodeID, name string, request, response any) error {
 	path, err := rpcPath(name, request)

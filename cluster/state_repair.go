@@ -224,12 +224,9 @@ func (f stateFetch) download(ctx context.Context, address string, needed uint64)
 // watchDisk cancels a download once the sender reports that its disk hangs. No timeout could tell that from the copy
 // of a large state, and a node that hasn't started doesn't probe its peers.
 func (f stateFetch) watchDisk(ctx context.Context, address string, cancel context.CancelCauseFunc) {
-	call := func(ctx context.Context, name string, request, response any) error {
-		return f.peers.callAddress(ctx, address, name, request, response)
-	}
-
 	wait.Every(ctx, time.Second, func() {
-		sender, err := askToMeasure(ctx, call)
+		var sender report
+		err := f.peers.callAddress(ctx, address, "measure", struct{}{}, &sender)
 		if err == nil && sender.DiskHangs {
 			cancel(disk.ErrHangs)
 		}

@@ -157,13 +157,6 @@ func (n *node) measuredReport(ctx context.Context) report {
 	return n.ownReport()
 }
 
-// askToMeasure returns the measuredReport of the node that call reaches.
-func askToMeasure(ctx context.Context, call callFunc) (report, error) {
-	var r report
-	err := call(ctx, "measure", struct{}{}, &r)
-	return r, err
-}
-
 // report asks a member, which may be this node, to describe itself.
 func (n *node) report(ctx context.Context, id model.NodeID) (report, error) {
 	if id == n.id {
