@@ -198,8 +198,7 @@ func (v *voteKeeper) enableVoting(from raftnet.Position, outdated bool) bool {
 	v.changed.Notify()
 
 	// The only voter of a cluster has no reason to wait for an election timeout.
-	voters := votersOf(v.node.raft.Servers())
-	if len(voters) == 1 && voters[0] == v.node.id {
+	if v.node.isOnlyVoter() {
 		v.node.raft.Tasks.Go(v.node.raft.Transport.ElectNow)
 	}
 

@@ -2,10 +2,7 @@ package cluster
 
 import (
 	"fmt"
-	"slices"
 	"time"
-
-	"pier/internal/model"
 )
 
 // Old copies of the state and the Raft log agree with each other, and a copy that overwrites a file keeps the file's
@@ -68,8 +65,7 @@ func (n *node) isRolledBack(id identity) bool {
 // to ask, and would elect itself. If its identity lists other members, those may have the missing changes, so
 // checkOnlyVoter returns an error. A node that is alone has nothing to wait for, and only reports the loss.
 func (n *node) checkOnlyVoter(id identity) error {
-	isOnlyVoter := slices.Equal(votersOf(n.raft.Servers()), []model.NodeID{n.id})
-	if !isOnlyVoter || !n.isRolledBack(id) {
+	if !n.isOnlyVoter() || !n.isRolledBack(id) {
 		return nil
 	}
 
