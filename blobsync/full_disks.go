@@ -121,11 +121,8 @@ func (s *Sync) checkSpace(ctx context.Context, n int64) error {
 	// Fault is called on a full disk too, because it schedules the disk's next probe.
 	spaceErr := s.cfg.StateSpace.Ensure(n)
 	faultErr := s.cfg.StateDisk.Fault()
-	if spaceErr != nil {
-		return spaceErr
-	}
-	if faultErr != nil {
-		return faultErr
+	if err := cmp.Or(spaceErr, faultErr); err != nil {
+		return err
 	}
 
 	layout := s.layout()

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"os"
 
@@ -28,11 +29,7 @@ func (q Quarantine) Reread(d digest.Digest) error {
 		return q.s.putBack(path, d, h.length)
 	}
 
-	if listErr != nil {
-		return listErr
-	}
-
-	return ErrUnknown
+	return cmp.Or(listErr, ErrUnknown)
 }
 
 // hashFromDisk hashes a file after dropping it from the page cache, which may still hold the damaged data.

@@ -1,6 +1,7 @@
 package rotation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -144,10 +145,7 @@ func (r *Rotator) Rotate(ctx context.Context, keep time.Duration) error {
 
 	// Check the outcome even after an error. The rotation may have started, with the response lost and the retry rejected.
 	if err := r.cluster.ReadIndex(ctx); err != nil {
-		if beginErr != nil {
-			return beginErr
-		}
-		return err
+		return cmp.Or(beginErr, err)
 	}
 
 	if state, _, _ := r.State(); state.Begun == request.Begun {
