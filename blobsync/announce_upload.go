@@ -64,10 +64,9 @@ func (s *Sync) setUpTailing() {
 	s.store.Uploads.Grown = a.grown
 
 	s.fetches.tailed = &tailedUploads{
-		fetches:      s.fetches,
-		dropUnwanted: s.fetches.dropUnwanted,
-		all:          make(map[string]*tailedUpload),
-		committed:    cache.New[string, struct{}](maxCommitted),
+		fetches:   s.fetches,
+		all:       make(map[string]*tailedUpload),
+		committed: cache.New[string, struct{}](maxCommitted),
 	}
 }
 

@@ -35,9 +35,6 @@ const (
 type tailedUploads struct {
 	fetches *fetcher
 
-	// dropUnwanted removes the unfinished downloads that this node doesn't need.
-	dropUnwanted func()
-
 	// These counters back the fields of the same names in the result of stats.
 	open, bytes, kept, dropped atomic.Int64
 
@@ -270,7 +267,7 @@ func (t *tailedUploads) appendBody(ctx context.Context, file *store.TailedFile, 
 func (t *tailedUploads) finish(ctx context.Context, b model.Blob) {
 	err := t.fetches.fetch(ctx, b, func() {})
 	if err != nil && ctx.Err() == nil {
-		t.dropUnwanted()
+		t.fetches.dropUnwanted()
 	}
 }
 
