@@ -83,8 +83,8 @@ func (s *surplusBlobs) coveredByBucket(ctx context.Context, blobs []model.Blob) 
 	return filterBlobs(blobs, s.objectAllowsRelease)
 }
 
-// objectAllowsRelease is like objectReplacesReplicas, but excuses a cache node that can't read the bucket. No push
-// relies on its files.
+// objectAllowsRelease is like ObjectState.ReplacesReplicas, but excuses a cache node that can't read the bucket. No
+// push relies on its files.
 func (c *cluster) objectAllowsRelease(b model.Blob) bool {
 	object := c.objectState(b)
 	object.Healthy = object.Healthy || c.layout().IsCache(c.peers.ID())
@@ -118,10 +118,6 @@ func (s *Sync) IsBehindOutage(b model.Blob) bool { return s.IsInBucket(b) && s.o
 
 // IsInBucket reports whether a blob's holders may have given up their replicas for its object.
 func (s *Sync) IsInBucket(b model.Blob) bool { return s.objectState(b).RelievesHolders() }
-
-func (c *cluster) objectReplacesReplicas(b model.Blob) bool {
-	return c.objectState(b).ReplacesReplicas()
-}
 
 // RetryReleases makes this node try again to release its surplus replicas, for example after an outage of the bucket.
 func (s *Sync) RetryReleases() { s.surplus.retryAll() }

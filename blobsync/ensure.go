@@ -174,7 +174,7 @@ func (a *replicationAttempt) choose() {
 	a.ignoreGossip = storageNodesUp < a.layout.Quorum()
 
 	for _, b := range a.blobs {
-		if a.s.objectReplacesReplicas(b) {
+		if a.s.objectState(b).ReplacesReplicas() {
 			continue
 		}
 

@@ -226,7 +226,7 @@ func (c *collector) needsDamaged(ctx context.Context, d digest.Digest) bool {
 	if err != nil {
 		return !errors.Is(err, ErrUnwanted)
 	}
-	if c.store.HasReplica(d, b.Size) || c.objectReplacesReplicas(b) {
+	if c.store.HasReplica(d, b.Size) || c.objectState(b).ReplacesReplicas() {
 		return false
 	}
 

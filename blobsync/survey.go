@@ -217,21 +217,19 @@ func (s *surveyor) answering(ctx context.Context) []model.NodeID {
 	return slices.Sorted(maps.Keys(answers))
 }
 
-func (s *surveyor) wake() { signal(s.wanted) }
-
 // noteDisplaced counts a blob that this node has left to another node for lack of space, and starts a survey after
 // every surveyAfter such blobs.
 func (s *surveyor) noteDisplaced() {
 	count := s.displaced.Add(1)
 	if count%surveyAfter == 0 {
-		s.wake()
+		signal(s.wanted)
 	}
 }
 
 // latest requests a new background survey, and returns the result of the previous one. It returns nil if that result is
 // outdated for the request.
 func (s *surveyor) latest(request inventoryRequest) *surveyResult {
-	s.wake()
+	signal(s.wanted)
 
 	result := s.last.Load()
 	if result == nil {
