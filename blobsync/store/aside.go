@@ -40,7 +40,7 @@ func (a Aside) visitEach(ctx context.Context, blobs []digest.Digest, visit blobV
 			return err
 		}
 
-		a.s.sync(d)
+		a.s.Sync(d)
 
 		size, err := a.s.Stat(d)
 		if errors.Is(err, ErrUnknown) {

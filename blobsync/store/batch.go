@@ -80,6 +80,3 @@ func linkIntoFolder(path, target string) error {
 
 	return os.Link(path, target)
 }
-
-// Sync fsyncs a new blob, together with all other new blobs. A blob whose data the disk has lost is quarantined.
-func (s *Store) Sync(d digest.Digest) { s.sync(d) }

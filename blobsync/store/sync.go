@@ -66,7 +66,7 @@ func (s *syncer) HasReplica(d digest.Digest, size int64) bool {
 	if _, isReleasing := s.Releasing.Load(d); isReleasing {
 		return false
 	}
-	s.sync(d)
+	s.Sync(d)
 
 	// Small files from before a restart are verified once. The markers in unsynced/ aren't fsynced, so after a power
 	// failure a file system without a journal may have kept a blob's name, but lost both its marker and its data.
@@ -94,8 +94,9 @@ func (s *syncer) isUnsynced(d digest.Digest) bool {
 	return s.unsynced[d] != nil
 }
 
-// sync fsyncs a blob if that hasn't happened yet.
-func (s *syncer) sync(d digest.Digest) {
+// Sync fsyncs a blob if that hasn't happened yet, together with all other new blobs. A blob whose data the disk has
+// lost is quarantined.
+func (s *syncer) Sync(d digest.Digest) {
 	// The first attempt may only join a batch that started before the blob was added.
 	for range 2 {
 		if !s.isUnsynced(d) {
@@ -248,7 +249,7 @@ func (s *syncer) commitFile(path string, d digest.Digest, h *hasher) error {
 	s.remember(d, version, h.sums)
 
 	if syncDue {
-		s.sync(d)
+		s.Sync(d)
 		if s.isMissing(d) {
 			return ErrLost
 		}
@@ -338,10 +339,10 @@ func markAndRename(path, marker, target string) error {
 // durable, putBack removes the file at path instead.
 func (s *syncer) putBack(path string, d digest.Digest, size int64) error {
 	// Sync any newer file of the blob first. If the disk turns out to have lost it, the old file can take its place.
-	s.sync(d)
+	s.Sync(d)
 
 	_, err := s.install(path, d, size)
-	s.sync(d)
+	s.Sync(d)
 
 	superseded := errors.Is(err, fs.ErrExist) && !s.isMissing(d) && !s.isUnsynced(d)
 	if superseded {
