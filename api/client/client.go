@@ -332,8 +332,8 @@ func ReadError(resp *http.Response) *Error {
 	return apiErr
 }
 
-// statusOf returns the HTTP status of the *Error in err's chain, or 0 if there is no such error.
-func statusOf(err error) int {
+// StatusOf returns the HTTP status of the *Error in err's chain, or 0 if there is no such error.
+func StatusOf(err error) int {
 	if apiErr, ok := errors.AsType[*Error](err); ok {
 		return apiErr.Status
 	}

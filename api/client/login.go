@@ -163,7 +163,7 @@ func (c *Client) newAccessToken(ctx context.Context, scope string) (accessToken,
 	credentials := c.opts.Login
 
 	response, err := c.requestToken(ctx, credentials.form(), scope)
-	if statusOf(err) == http.StatusUnauthorized {
+	if StatusOf(err) == http.StatusUnauthorized {
 		if credentials.Robot == AnyAccount {
 			return accessToken{}, fmt.Errorf("the token is not valid; it may have expired or been revoked: %w", err)
 		}

@@ -56,7 +56,7 @@ func (c *Client) Tags(ctx context.Context, repo string) ([]model.Tag, error) {
 
 	for {
 		page, err := ListTags.Do(ctx, c, request)
-		if statusOf(err) == http.StatusNotFound {
+		if StatusOf(err) == http.StatusNotFound {
 			return nil, nil
 		}
 		if err != nil {
@@ -136,7 +136,7 @@ func (c *Client) HasBlob(ctx context.Context, repo string, d digest.Digest) (boo
 func (c *Client) HasManifest(ctx context.Context, repo string, d digest.Digest) (bool, error) {
 	// Use GET, because a HEAD request wouldn't detect that the stored manifest is damaged.
 	resp, err := c.getManifest(ctx, repo, d, inspecting)
-	if statusOf(err) >= http.StatusInternalServerError {
+	if StatusOf(err) >= http.StatusInternalServerError {
 		return false, nil
 	}
 
@@ -153,7 +153,7 @@ func (c *Client) getManifest(ctx context.Context, repo string, d digest.Digest, 
 // found interprets the result of a request as an existence check, in which status 404 means false. It closes the
 // response body.
 func found(resp *http.Response, err error) (bool, error) {
-	if statusOf(err) == http.StatusNotFound {
+	if StatusOf(err) == http.StatusNotFound {
 		return false, nil
 	}
 	if err != nil {
@@ -217,7 +217,7 @@ func (c *Client) PushManifest(ctx context.Context, repo string, push model.Manif
 	resp, err := c.sendWithRetries(ctx, newManifestRequest(repo, push))
 
 	// The precondition also fails if an earlier attempt has already set the tag, which counts as success.
-	if statusOf(err) == http.StatusPreconditionFailed && c.resolvesTo(ctx, repo, "manifests/"+push.Tag, push.Digest) {
+	if StatusOf(err) == http.StatusPreconditionFailed && c.resolvesTo(ctx, repo, "manifests/"+push.Tag, push.Digest) {
 		return nil
 	}
 	if err := discard(resp, err); err != nil {
@@ -405,7 +405,7 @@ func (c *Client) sendWithRetries(ctx context.Context, r registryRequest) (*http.
 	for attempt := 1; ; attempt++ {
 		resp, err := c.sendOnce(ctx, r)
 
-		status := statusOf(err)
+		status := StatusOf(err)
 		retryable := status == http.StatusServiceUnavailable || status == http.StatusRequestTimeout
 		if !retryable || attempt == maxAttempts {
 			return resp, err

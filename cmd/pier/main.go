@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -86,7 +85,7 @@ func printError(stderr io.Writer, err error) (message string) {
 
 	message = redact.Secrets(disk.NameUser(err).Error())
 	fmt.Fprintln(stderr, "pier:", message)
-	if refused, ok := errors.AsType[*client.Error](err); ok && refused.Status == http.StatusServiceUnavailable {
+	if client.StatusOf(err) == http.StatusServiceUnavailable {
 		fmt.Fprintln(stderr, "run `pier doctor` to see what is wrong")
 	}
 	if cli.IsVersionMismatch(err) {

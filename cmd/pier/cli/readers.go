@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -20,11 +19,9 @@ func (s *Session) PreviewReaders(names client.ReadersRequest) (client.NewReaders
 		return readers, nil
 	}
 
-	if refusal, ok := errors.AsType[*client.Error](err); ok {
-		switch refusal.Status {
-		case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden:
-			return client.NewReaders{}, nil
-		}
+	switch client.StatusOf(err) {
+	case http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden:
+		return client.NewReaders{}, nil
 	}
 
 	return client.NewReaders{}, fmt.Errorf("find out who gains access to %s: %w", names.Repository, err)

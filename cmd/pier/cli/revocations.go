@@ -54,8 +54,7 @@ func (s *Session) waitForAllNodes(ctx context.Context) error {
 	}
 
 	// A node of version 1.0.0-rc.1 lacks the call, and has no leases to wait for.
-	refusal, isRefusal := errors.AsType[*client.Error](err)
-	if err == nil || ctx.Err() != nil || (isRefusal && refusal.Status == http.StatusNotFound) {
+	if err == nil || ctx.Err() != nil || client.StatusOf(err) == http.StatusNotFound {
 		return ctx.Err()
 	}
 

@@ -31,8 +31,6 @@ func refusalOf(err error) client.Error {
 	return client.Error{}
 }
 
-func statusOf(err error) int { return refusalOf(err).Status }
-
 // likelyCause says what is probably wrong if a step has failed with err, and what to do about it.
 func (c *checker) likelyCause(step string, err error) string {
 	if explained, ok := errors.AsType[explainedError](err); ok {

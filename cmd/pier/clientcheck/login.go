@@ -38,7 +38,7 @@ func (c *checker) connect(ctx context.Context) (string, error) {
 		c.warn("the response lacks the header Docker-Distribution-Api-Version, so it may not come from a registry")
 	}
 
-	if statusOf(err) == http.StatusUnauthorized {
+	if client.StatusOf(err) == http.StatusUnauthorized {
 		c.realm, err = parseRealm(header)
 	}
 	return "reached " + c.Server, err
@@ -87,7 +87,7 @@ func (c *checker) logIn(ctx context.Context) (string, error) {
 	}
 
 	_, err = c.ping(ctx)
-	if statusOf(err) == http.StatusUnauthorized {
+	if client.StatusOf(err) == http.StatusUnauthorized {
 		return "", explain(err, dropsAuthorization)
 	}
 

@@ -101,7 +101,7 @@ func (c *checker) checkMethods(ctx context.Context) error {
 			return explain(fmt.Errorf("an invalid %s request has succeeded", probe.method),
 				"a proxy changes the status of errors; make it pass the status on")
 		}
-		if statusOf(err) != probe.status {
+		if client.StatusOf(err) != probe.status {
 			return err
 		}
 	}

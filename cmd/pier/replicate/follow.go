@@ -173,7 +173,7 @@ func (f *follower) poll(ctx context.Context) error {
 
 	if f.cursor != "" {
 		err := f.readEvents(ctx)
-		if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusGone {
+		if client.StatusOf(err) == http.StatusGone {
 			f.cursor = "" // The events have been discarded, or the source has been restored from a backup.
 		} else if err != nil {
 			return err

@@ -77,7 +77,7 @@ func Follow(ctx context.Context, api *client.Client, o Options) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case slices.Contains(rejections, statusOf(err)):
+		case slices.Contains(rejections, client.StatusOf(err)):
 			return err
 		case err != nil:
 			f.Warn(err.Error() + "; trying again")
@@ -116,7 +116,7 @@ func (f *follower) watch(ctx context.Context) {
 			return nil
 		})
 
-		if statusOf(err) == http.StatusGone {
+		if client.StatusOf(err) == http.StatusGone {
 			request.After = ""
 		}
 		return false
@@ -168,7 +168,7 @@ func (f *follower) listAll(ctx context.Context) error {
 	p.skipUntagged = true
 	for _, selector := range f.Selectors {
 		err := f.list(ctx, selector, p)
-		if statusOf(err) == http.StatusNotFound {
+		if client.StatusOf(err) == http.StatusNotFound {
 			f.Warn(err.Error()) // The repository or the tag may yet be pushed.
 		} else if err != nil {
 			return err

@@ -182,7 +182,7 @@ func (r *runner) lookUp(ctx context.Context, image imageKey) (client.ScanTarget,
 
 	page, err := call(ctx, r.api, client.ListScanTargets, request)
 	switch {
-	case err != nil && statusOf(err) != http.StatusNotFound:
+	case err != nil && client.StatusOf(err) != http.StatusNotFound:
 		return client.ScanTarget{}, err
 	case len(page.Targets) == 0:
 		return client.ScanTarget{}, errGone
@@ -302,7 +302,7 @@ func (r *runner) fail(ctx context.Context, target client.ScanTarget, cause error
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if errors.Is(cause, errGone) || statusOf(cause) == http.StatusNotFound {
+	if errors.Is(cause, errGone) || client.StatusOf(cause) == http.StatusNotFound {
 		r.OnResult(resultFor(target, Gone))
 		return nil
 	}

@@ -281,17 +281,9 @@ func call[In, Out any](ctx context.Context, api *client.Client, c client.Call[In
 	return c.Do(ctx, api, request)
 }
 
-// statusOf returns the HTTP status with which the registry refused a request, or 0 for any other error.
-func statusOf(err error) int {
-	if refusal, ok := errors.AsType[*client.Error](err); ok {
-		return refusal.Status
-	}
-	return 0
-}
-
 // affectsAllImages reports whether a request has failed because of the registry or the credentials.
 func affectsAllImages(err error) bool {
-	status := statusOf(err)
+	status := client.StatusOf(err)
 	isAboutOneImage := status/100 == 4 && status != http.StatusUnauthorized && !errors.Is(err, model.ErrNoQuorum)
 	return err != nil && !isAboutOneImage
 }

@@ -114,7 +114,7 @@ func (o *eventsOptions) run(cmd *cobra.Command, _ []string) error {
 		return nil
 	}
 
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusGone {
+	if client.StatusOf(err) == http.StatusGone {
 		return fmt.Errorf("%w; pass a valid cursor to --after, or skip to new events with --after now", err)
 	}
 

@@ -121,8 +121,7 @@ func printReleased(w io.Writer, released []string) {
 
 // isTooLarge reports whether the node has refused a report because of its size.
 func isTooLarge(err error) bool {
-	refusal, ok := errors.AsType[*client.Error](err)
-	return ok && refusal.Status == http.StatusRequestEntityTooLarge
+	return client.StatusOf(err) == http.StatusRequestEntityTooLarge
 }
 
 // warnOfUnknownHosts suggests --host for a report in which no image has this registry's host.

@@ -32,7 +32,7 @@ func newRun(s *cli.Session) *cobra.Command {
 // retentionRun describes `pier policy run`.
 func retentionRun(s *cli.Session, _ []string) (cli.Effect, error) {
 	forecast, err := s.Call(client.TestPolicy, client.PolicyTest{Pattern: pattern.All})
-	if refusal, ok := errors.AsType[*client.Error](err); ok && refusal.Status == http.StatusForbidden {
+	if client.StatusOf(err) == http.StatusForbidden {
 		return cli.Effect{}, errors.New("only administrators can start a run; retention policies also run every hour, " +
 			"and `pier policy test PATTERN` shows an owner what they will delete")
 	}

@@ -469,8 +469,7 @@ func (r *restoration) record(name cli.Image, err error) error {
 		return nil
 	}
 
-	refusal, ok := errors.AsType[*client.Error](err)
-	isLoggedOut := ok && refusal.Status == http.StatusUnauthorized
+	isLoggedOut := client.StatusOf(err) == http.StatusUnauthorized
 	if !cli.IsPermanent(err) || isLoggedOut || cli.IsInvalidValue(err) {
 		return err
 	}
