@@ -205,7 +205,7 @@ func (j *journaled) append(entries []*raft.Log) error {
 	if _, err := j.file.WriteAt(record, int64(j.end)); err != nil {
 		return err
 	}
-	if err := boltfile.SyncData(j.file); err != nil {
+	if err := disk.SyncData(j.file); err != nil {
 		return err
 	}
 

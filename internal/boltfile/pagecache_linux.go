@@ -16,15 +16,6 @@ func DropPageCache(f *os.File) error {
 	return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 }
 
-// SyncData makes a file's contents durable with fdatasync. Unlike File.Sync, it doesn't wait for the modification time
-// to be written. Any error is an *os.PathError.
-func SyncData(f *os.File) error {
-	if err := unix.Fdatasync(int(f.Fd())); err != nil {
-		return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
-	}
-	return nil
-}
-
 // readAhead loads a memory-mapped file sequentially, which is faster than faulting its pages in as the tree is walked.
 // It does nothing before Linux 5.14. Errors can be ignored, because an unreadable page fails again when it is used.
 func readAhead(mapped []byte) { _ = unix.Madvise(mapped, unix.MADV_POPULATE_READ) }

@@ -8,7 +8,4 @@ import "os"
 // page cache.
 func DropPageCache(f *os.File) error { return f.Sync() }
 
-// SyncData makes a file's contents durable, and returns any error from File.Sync.
-func SyncData(f *os.File) error { return f.Sync() }
-
 func readAhead([]byte) {}

@@ -34,8 +34,8 @@ func writeOut(f *os.File, end int64) error {
 	}
 }
 
-// syncData flushes a file's content, but not its modification time, which would cost a commit of the journal.
-func syncData(f *os.File) error {
+// SyncData flushes a file's content, but not its modification time, which would cost a commit of the journal.
+func SyncData(f *os.File) error {
 	if err := unix.Fdatasync(int(f.Fd())); err != nil {
 		return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
 	}

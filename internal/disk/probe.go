@@ -84,7 +84,7 @@ func (p *dirProbe) overwriteScratch() error {
 	if _, err := p.scratch.WriteAt(make([]byte, probeSize), 0); err != nil {
 		return err
 	}
-	return syncData(p.scratch)
+	return SyncData(p.scratch)
 }
 
 func (p *dirProbe) closeScratch() {
