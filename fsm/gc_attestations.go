@@ -123,10 +123,3 @@ func (s *State) OwnAttestations(name oci.Repo, index digest.Digest, limit int) (
 		return own, err
 	})
 }
-
-// IsListedInTrash reports whether an index in the trash lists the manifest d. It fails only if the state can't be read.
-func (s *State) IsListedInTrash(name oci.Repo, d digest.Digest) (bool, error) {
-	return s.query(func(tx *bolt.Tx) (bool, error) {
-		return len(referencingManifests(tx, findRepo(tx, name).trash(), hashOf(d))) > 0, nil
-	})
-}

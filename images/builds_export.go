@@ -69,7 +69,7 @@ func (b *Builds) companionsWithoutBuilds(
 		return companions, companions.Incomplete, ctx.Err()
 	}
 
-	isDeleted, err := b.state.IsListedInTrash(platform.Repo, attestations[0])
+	isDeleted, err := b.state.HasDeletedParent(platform.Repo, attestations[0])
 	if err != nil {
 		return model.Companions{}, false, err
 	}

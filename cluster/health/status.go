@@ -106,7 +106,7 @@ func (s Status) Backlogs() map[model.NodeID]model.Backlog {
 	backlogs := make(map[model.NodeID]model.Backlog)
 	for _, n := range s.Nodes {
 		if n.Answers {
-			backlogs[n.ID] = model.Backlog{Missing: n.BlobsMissing, Displaced: n.Displaced, Oldest: n.MissingFor}
+			backlogs[n.ID] = model.Backlog{Missing: n.BlobsMissing, Displaced: n.Displaced}
 		}
 	}
 

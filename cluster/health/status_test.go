@@ -3,7 +3,6 @@ package health
 import (
 	"maps"
 	"testing"
-	"time"
 
 	"pier/internal/model"
 )
@@ -28,7 +27,7 @@ func TestMembersDifferInDutiesOnlyByWhatAffectsVotesOrBlobs(t *testing.T) {
 }
 
 func TestBacklogsLeaveOutSilentNodes(t *testing.T) {
-	want := map[model.NodeID]model.Backlog{"a": {}, "b": {Missing: 1, Displaced: 1, Oldest: time.Minute}}
+	want := map[model.NodeID]model.Backlog{"a": {}, "b": {Missing: 1, Displaced: 1}}
 
 	if got := parseStatus(t, "a b:missing,displaced c:down").Backlogs(); !maps.Equal(got, want) {
 		t.Errorf("backlogs = %v, want %v", got, want)

@@ -74,9 +74,8 @@ const UploadGrace = 10 * time.Second
 // Backlog counts the blobs that a node should hold but doesn't have. Nodes of every version of Pier report these
 // numbers.
 type Backlog struct {
-	Missing   int64         // blobs that the node has yet to fetch
-	Displaced int64         // blobs that other nodes keep because the node has no free space
-	Oldest    time.Duration // how long the oldest of the Missing blobs has been missing
+	Missing   int64 // blobs that the node has yet to fetch
+	Displaced int64 // blobs that other nodes keep because the node has no free space
 }
 
 // MaxAppend is the maximum number of log entries that the leader sends to a follower in one request. A node may be that

@@ -179,7 +179,7 @@ func (t *team) checkTravelers(arrived []*subject, releases map[string]digest.Dig
 // isLastRecord reports whether a build's attestation is all that remains at home of the builds of its platform, even in
 // the trash. An export includes such an attestation, as docs/guides/air-gap.md says.
 func (t *team) isLastRecord(build *subject) bool {
-	isInTrash, err := t.home.node.State.IsListedInTrash(appRepo, build.attestation)
+	isInTrash, err := t.home.node.State.HasDeletedParent(appRepo, build.attestation)
 	t.home.Must(isInTrash, err)
 
 	isSibling := func(s *subject) bool { return s != build && s.platform == build.platform }
