@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"pier/internal/model"
@@ -68,14 +67,9 @@ func (hs *leaseHolders) await(ctx context.Context, selected func(model.NodeID) b
 	count := newLeaseCount(hs.list(), votersOf(hs.node.raft.Servers()), selected)
 	confirmations := make(chan confirmation, len(count.pending))
 
-	var asking sync.WaitGroup
-	defer asking.Wait()
-
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
 	holders := slices.Collect(maps.Values(count.pending))
-	asking.Go(func() { hs.askAll(ctx, holders, confirmations) })
+	stopAsking := wait.InBackground(ctx, func(ctx context.Context) { hs.askAll(ctx, holders, confirmations) })
+	defer stopAsking()
 
 	for {
 		end := count.end()

@@ -1,4 +1,4 @@
 // Package wait provides pauses and loops that stop when a context is canceled. Sleep pauses once, Retry repeats work
-// until it succeeds, and Every runs work periodically. Backoff computes growing delays, and StallTimer cancels a
-// transfer that makes no progress.
+// until it succeeds, Every runs work periodically, and InBackground runs it until it is stopped. Backoff computes
+// growing delays, and StallTimer cancels a transfer that makes no progress.
 package wait

@@ -120,7 +120,7 @@ func (p *Progress) Bytes(done, total int64) {
 func (p *Progress) ShowElapsed(text string) (stop func()) {
 	start := time.Now()
 
-	stopShowing := InBackground(context.Background(), func(ctx context.Context) {
+	stopShowing := wait.InBackground(context.Background(), func(ctx context.Context) {
 		for wait.Sleep(ctx, time.Second) == nil {
 			p.Update(0, UnknownTotal, fmt.Sprintf("%s (%s)", text, time.Since(start).Round(time.Second)))
 		}

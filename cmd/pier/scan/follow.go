@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"pier/api/client"
@@ -64,11 +63,8 @@ func Follow(ctx context.Context, api *client.Client, o Options) error {
 	}
 	removeAbandonedDirs()
 
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	watcher.Go(func() { f.watch(ctx) })
+	stopWatching := wait.InBackground(ctx, f.watch)
+	defer stopWatching()
 
 	rejections := []int{http.StatusBadRequest, http.StatusUnauthorized, http.StatusForbidden}
 	for {

@@ -29,7 +29,7 @@ func newCompact(s *cli.Session) *cobra.Command {
 func runCompact(s *cli.Session) error {
 	node := s.Client()
 	bar := cli.NewProgress(s.Cmd)
-	stopWatching := cli.InBackground(s.Context(), func(ctx context.Context) { watchCompaction(ctx, node, bar) })
+	stopWatching := wait.InBackground(s.Context(), func(ctx context.Context) { watchCompaction(ctx, node, bar) })
 
 	result, err := s.Call(client.CompactState, client.None{})
 	stopWatching()

@@ -44,7 +44,7 @@ func depart[In any](
 	notice := waitNotice{to: s.Cmd.ErrOrStderr()}
 	api := s.Client()
 
-	stopWatching := cli.InBackground(s.Context(), func(ctx context.Context) {
+	stopWatching := wait.InBackground(s.Context(), func(ctx context.Context) {
 		wait.Every(ctx, pollInterval, func() {
 			// A failed poll can be ignored, because the main call below reports any real failure.
 			status, _ := client.GetStatus.Do(ctx, api, client.None{})

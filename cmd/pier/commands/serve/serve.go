@@ -18,6 +18,7 @@ import (
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
 	"pier/internal/limits"
+	"pier/internal/wait"
 )
 
 // New returns the `pier serve` command.
@@ -109,7 +110,7 @@ func serve(ctx context.Context, cfg config.Config, opts node.Options) error {
 	}
 
 	// The watchdog must also be fed while the node stops, and while it opens its state again after ErrRestart.
-	stopFeeding := cli.InBackground(context.WithoutCancel(ctx), func(ctx context.Context) {
+	stopFeeding := wait.InBackground(context.WithoutCancel(ctx), func(ctx context.Context) {
 		feedWatchdog(ctx, cfg.DataDir, logger)
 	})
 	defer stopFeeding()

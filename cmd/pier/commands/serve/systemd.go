@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"pier/api/client"
-	"pier/cmd/pier/cli"
 	"pier/cmd/pier/datadir"
 	"pier/cmd/pier/node"
 	"pier/internal/wait"
@@ -31,7 +30,7 @@ const (
 
 // runAsService runs a node, and notifies systemd as soon as the node is ready or startTimeout has passed.
 func runAsService(ctx context.Context, n *node.Node, logger *slog.Logger) error {
-	stopNotifying := cli.InBackground(context.WithoutCancel(ctx), func(ctx context.Context) {
+	stopNotifying := wait.InBackground(context.WithoutCancel(ctx), func(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
