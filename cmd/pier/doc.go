@@ -5,5 +5,5 @@
 // prompt the user, and print results. Package node runs a node, and package api/client calls a node's admin API.
 //
 // The tests run the commands as a user would, with real sockets and the real clock. Most are scripts in
-// testdata/script.
+// testdata/script, and script_runner_test.go explains how their commands run.
 package main

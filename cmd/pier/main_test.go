@@ -2,13 +2,17 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -28,22 +32,52 @@ import (
 	"pier/test/kit/wait"
 )
 
+// TestMain puts the test binary into PATH under the name pier, and acts as that command if it was started as such.
+// testscript.Main would do the same, but would also define the script command `pier`.
 func TestMain(m *testing.M) {
-	ramdisk.Use()
-	wait.SetParallel(6)
+	isolateFromMachine()
+
+	switch {
+	case filepath.Base(os.Args[0]) != "pier":
+		ramdisk.Use()
+		wait.SetParallel(6)
+
+		uninstall := installAsPier()
+		defer uninstall()
+		m.Run()
+	case slices.Equal(os.Args[1:], []string{runnerArgument}):
+		serveInvocations()
+	default:
+		os.Exit(run(cli.SignalContext(os.Exit), os.Args[1:], os.Stdout, os.Stderr))
+	}
+}
+
+// isolateFromMachine keeps the commands from finding a Pier service that is installed on this machine. It also enables
+// color on a pseudoterminal, whatever the developer prefers.
+func isolateFromMachine() {
 	if _, set := os.LookupEnv("PIER_CONFIG"); !set {
-		// Keep the commands from finding a Pier service that is installed on this machine.
 		_ = os.Setenv("PIER_CONFIG", "")
 	}
-	// Tests expect color on a pseudoterminal, whatever the developer prefers.
+
 	_ = os.Setenv("NO_COLOR", "")
 	_ = os.Setenv("TERM", "xterm")
+}
 
-	testscript.Main(m, map[string]func(){
-		"pier": func() {
-			os.Exit(run(cli.SignalContext(os.Exit), os.Args[1:], os.Stdout, os.Stderr))
-		},
-	})
+// installAsPier copies the test binary into a new directory in PATH. A symbolic link wouldn't do, because some commands
+// print the path of their binary.
+func installAsPier() (uninstall func()) {
+	dir, dirErr := os.MkdirTemp("", "pier-bin-")
+	self, selfErr := os.Executable()
+	if err := errors.Join(dirErr, selfErr); err != nil {
+		panic(err)
+	}
+
+	if output, err := exec.Command("cp", self, filepath.Join(dir, "pier")).CombinedOutput(); err != nil {
+		panic(fmt.Errorf("copy the test binary: %w: %s", err, output))
+	}
+
+	_ = os.Setenv("PATH", dir+string(filepath.ListSeparator)+os.Getenv("PATH"))
+	return func() { _ = os.RemoveAll(dir) }
 }
 
 func TestScripts(t *testing.T) {
@@ -55,6 +89,8 @@ func TestScripts(t *testing.T) {
 
 			// The default is /no-home, which root could create. All scripts and later runs would then share its logins.
 			e.Setenv("HOME", e.WorkDir+"/.home")
+
+			e.Values[runnerKey{}] = &runner{t: e.T()}
 
 			return setPorts(e)
 		},
@@ -70,6 +106,7 @@ func TestScripts(t *testing.T) {
 			"await-file":   awaitFile,
 			"certificates": certificates,
 			"code":         exitCode,
+			"pier":         runPier,
 			"pull":         pullImage,
 			"push":         pushImage,
 			"terminal":     inTerminal,
@@ -143,19 +180,8 @@ func poll(ts *testscript.TestScript, failure string, ok func() bool) {
 
 // exitCode implements the script command `code N ARGS…`, which runs pier and checks that it exits with code N.
 func exitCode(ts *testscript.TestScript, _ bool, args []string) {
-	want := args[0]
-	err := ts.Exec("pier", args[1:]...)
-	got := "0"
-	if err != nil {
-		got = "failed"
-		for _, code := range []string{"1", "2", "3", "4"} {
-			if err.Error() == "exit status "+code {
-				got = code
-			}
-		}
-	}
-	if got != want {
-		ts.Fatalf("pier's exit code = %s (%v), want %s", got, err, want)
+	if got := strconv.Itoa(invoke(ts, args[1:])); got != args[0] {
+		ts.Fatalf("pier's exit code = %s, want %s", got, args[0])
 	}
 }
 
@@ -170,10 +196,13 @@ func awaitFile(ts *testscript.TestScript, gone bool, args []string) {
 
 // setURL implements the script command `url DIR SCHEME`, which sets $URL and $ADDRESS to those of the node in DIR.
 func setURL(ts *testscript.TestScript, _ bool, args []string) {
-	ts.Check(ts.Exec("pier", "cluster", "status", "-o", "json", "--data-dir", args[0]))
-	found := regexp.MustCompile(`"api": "([^"]+)"`).FindStringSubmatch(ts.ReadFile("stdout"))
-	if found == nil {
-		ts.Fatalf("the output of pier cluster status contains no API address")
+	var output strings.Builder
+	status := []string{"cluster", "status", "-o", "json", "--data-dir", ts.MkAbs(args[0])}
+	code := run(context.Background(), status, &output, &output)
+
+	found := regexp.MustCompile(`"api": "([^"]+)"`).FindStringSubmatch(output.String())
+	if code != 0 || found == nil {
+		ts.Fatalf("pier cluster status exited with %d and printed %s, want an API address", code, output.String())
 	}
 	ts.Setenv("URL", args[1]+"://"+found[1])
 	ts.Setenv("ADDRESS", found[1])
