@@ -51,6 +51,8 @@ type Space struct {
 
 	// Stat measures the file system of a directory. It asks the operating system unless a test replaces it.
 	Stat func(dir string) (Stats, error)
+	// SpareSize lets tests shrink the spare file to this many bytes. Zero selects the default.
+	SpareSize int64
 
 	dir        string
 	reserve    Reserve

@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -23,11 +24,11 @@ const (
 	fullDiskPause = time.Second
 )
 
-func (u Usage) spareSize() int64 { return min(spareSize, u.Size/16) }
+func (s *Space) spareSize(u Usage) int64 { return min(cmp.Or(s.SpareSize, spareSize), u.Size/16) }
 
 // MakeRoomToStart frees space with MakeRoom if usage shows that the disk may be too full for the node to start.
 func (s *Space) MakeRoomToStart(usage Usage) {
-	if usage.Free < usage.spareSize() {
+	if usage.Free < s.spareSize(usage) {
 		s.MakeRoom(false)
 	}
 }
@@ -93,7 +94,7 @@ func (s *Space) makeSpare() error {
 	if err != nil {
 		return err
 	}
-	if !usage.Fits(usage.spareSize()) {
+	if !usage.Fits(s.spareSize(usage)) {
 		return nil
 	}
 
@@ -102,7 +103,7 @@ func (s *Space) makeSpare() error {
 		return err
 	}
 
-	if err := errors.Join(allocateBlocks(f, usage.spareSize()), f.Close()); err != nil {
+	if err := errors.Join(allocateBlocks(f, s.spareSize(usage)), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 

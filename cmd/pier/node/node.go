@@ -72,11 +72,14 @@ type Options struct {
 	WithoutChecks bool
 	// StatDisk replaces disk.Stat, so that tests can simulate small and full disks.
 	StatDisk func(dir string) (disk.Stats, error)
+	// SpareSize is the size in bytes of the file that reserves space for a full disk. Zero selects the default.
+	SpareSize int64
 }
 
 // newSpace returns a tracker for the free space on the disk that holds dir.
 func (o Options) newSpace(dir string, reserve disk.Reserve) *disk.Space {
 	space := disk.NewSpace(dir, reserve, o.Logger)
+	space.SpareSize = o.SpareSize
 	if o.StatDisk != nil {
 		space.Stat = o.StatDisk
 	}

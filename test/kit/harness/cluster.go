@@ -217,7 +217,7 @@ func (c *Cluster) Add() *Node {
 		secret:  filepath.Join(c.dir, "secret"),
 		log:     newLogRecorder(c.T),
 	}
-	x.Disk = &Disk{dataDir: x.Dir}
+	x.Disk = &Disk{dataDir: x.Dir, spareSize: smallSpareSize}
 	x.Client = &Client{ociclient.Client{Name: name, BaseURL: x.URL, HTTP: c.http}}
 
 	c.Nodes = append(c.Nodes, x)
@@ -362,6 +362,7 @@ func (x *Node) TryStart() error {
 		WithoutChecks:  x.cluster.opts.WithoutChecks,
 		DeferCheckSize: x.DeferCheckSize,
 		StatDisk:       x.Disk.stat,
+		SpareSize:      x.Disk.spareSize,
 	})
 	if err != nil {
 		return err

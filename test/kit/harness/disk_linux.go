@@ -45,6 +45,7 @@ func StartOnDisks(t testing.TB, n int, bytes, reserve int64, opts Options) *Clus
 	c := newCluster(t, n, opts)
 	for _, x := range c.Nodes {
 		SmallDisk(t, x.Dir, bytes)
+		x.Disk.spareSize = 0 // Writes can fail here, so the spare file gets its real size.
 	}
 	return c.start()
 }

@@ -13,6 +13,10 @@ import (
 const (
 	defaultDiskSize = 1 << 30
 	diskInodes      = 1 << 20
+
+	// smallSpareSize replaces the size of a node's spare file, which a RAM disk would have to clear for each new node. The
+	// file matters only if writes can fail.
+	smallSpareSize = 4 << 10
 )
 
 // Disk simulates the size and free space that a node sees when it measures its disk. Until a test calls one of its
@@ -23,6 +27,8 @@ const (
 // SmallDisk to test failing writes.
 type Disk struct {
 	dataDir string
+	// spareSize is passed on to the node; see node.Options.
+	spareSize int64
 
 	mu sync.Mutex
 	// size is the simulated size in bytes, or 0 if the node sees the real disk.
