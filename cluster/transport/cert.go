@@ -12,6 +12,7 @@ import (
 	"net"
 	"time"
 
+	"pier/internal/cache"
 	"pier/internal/model"
 )
 
@@ -80,13 +81,24 @@ func issue(id model.NodeID, secret []byte) (tls.Certificate, error) {
 	return tls.Certificate{Certificate: [][]byte{der, ca.Raw}, PrivateKey: privateKey}, nil
 }
 
-// trust holds this node's TLS certificate and the CAs that it accepts from its peers. It is immutable.
+// trust holds this node's TLS certificate and the CAs that it accepts from its peers. Neither ever changes.
 type trust struct {
 	cert        tls.Certificate
 	roots       *x509.CertPool
 	authorities map[string]*x509.Certificate // the CAs in roots, keyed by the fingerprint of their secret
 	ownSigner   string                       // the fingerprint of the secret whose CA signed cert
+
+	verified cache.LRU[certificateUse, string] // the successful results of signer
 }
+
+// certificateUse is a peer's certificate, together with the peer's role in a handshake.
+type certificateUse struct {
+	der   string
+	usage x509.ExtKeyUsage
+}
+
+// maxVerified is enough for both roles of the nodes in a large cluster.
+const maxVerified = 512
 
 func newTrust(id model.NodeID, secrets Secrets) (*trust, error) {
 	if len(secrets) == 0 {
@@ -103,6 +115,7 @@ func newTrust(id model.NodeID, secrets Secrets) (*trust, error) {
 		roots:       x509.NewCertPool(),
 		authorities: make(map[string]*x509.Certificate),
 		ownSigner:   Fingerprint(secrets[0]),
+		verified:    cache.New[certificateUse, string](maxVerified),
 	}
 	for _, secret := range secrets {
 		ca, _, err := authority(secret)
@@ -117,41 +130,43 @@ func newTrust(id model.NodeID, secrets Secrets) (*trust, error) {
 	return t, nil
 }
 
-// verify returns a function that checks a peer's certificate against the accepted CAs. Every process creates its own CA
-// certificate for a secret, but always with the same key, so each can verify what the others have signed.
+// verify returns a function that checks a peer's certificate against the accepted CAs.
 func (t *trust) verify(usage x509.ExtKeyUsage) func(tls.ConnectionState) error {
 	return func(state tls.ConnectionState) error {
-		if len(state.PeerCertificates) == 0 {
-			return errors.New("the peer has no certificate")
-		}
-
-		_, err := state.PeerCertificates[0].Verify(x509.VerifyOptions{
-			Roots:       t.roots,
-			KeyUsages:   []x509.ExtKeyUsage{usage},
-			CurrentTime: notBefore.AddDate(1, 0, 0), // A fixed time makes the check independent of the clock.
-		})
-		if err != nil {
-			return fmt.Errorf("%w (%v)", ErrOtherSecret, err)
-		}
-
-		return nil
+		_, err := t.signer(state, usage)
+		return err
 	}
 }
 
-// signer returns the fingerprint of the secret whose CA signed the peer's certificate, or "" if the peer presented no
-// certificate from an accepted CA.
-func (t *trust) signer(state tls.ConnectionState) string {
+// signer returns the fingerprint of the secret whose CA signed the peer's certificate. It fails unless that CA is
+// accepted, and the certificate allows the usage. Every process creates its own CA certificate for a secret, but always
+// with the same key, so each can verify what the others have signed.
+//
+// The result depends only on the arguments, so it can be cached. Each handshake still proves that the peer has the key.
+func (t *trust) signer(state tls.ConnectionState, usage x509.ExtKeyUsage) (string, error) {
 	if len(state.PeerCertificates) == 0 {
-		return ""
+		return "", errors.New("the peer has no certificate")
 	}
 
-	for fingerprint, ca := range t.authorities {
-		if state.PeerCertificates[0].CheckSignatureFrom(ca) == nil {
-			return fingerprint
-		}
+	cert := state.PeerCertificates[0]
+	use := certificateUse{der: string(cert.Raw), usage: usage}
+	if fingerprint, ok := t.verified.Get(use); ok {
+		return fingerprint, nil
 	}
 
-	return ""
+	chains, err := cert.Verify(x509.VerifyOptions{
+		Roots:       t.roots,
+		KeyUsages:   []x509.ExtKeyUsage{usage},
+		CurrentTime: notBefore.AddDate(1, 0, 0), // A fixed time makes the check independent of the clock.
+	})
+	if err != nil {
+		return "", fmt.Errorf("%w (%v)", ErrOtherSecret, err)
+	}
+
+	ca := chains[0][len(chains[0])-1]
+	fingerprint := keyFingerprint(ca.PublicKey.(ed25519.PublicKey))
+	t.verified.Add(use, fingerprint)
+	return fingerprint, nil
 }
 
 // accepts reports whether the secrets that authenticated the two sides of a connection are both still valid. The peer's

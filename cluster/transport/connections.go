@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -44,10 +45,16 @@ func (t *trackedConn) followsRoute() bool { return t.proto == ProtoPeer || t.pro
 func (p *Port) track(tracked *trackedConn, credentials *trust) *trackedConn {
 	state := tracked.ConnectionState()
 
+	peerUsage := x509.ExtKeyUsageClientAuth
+	if tracked.dialed {
+		peerUsage = x509.ExtKeyUsageServerAuth
+	}
+	peerSigner, _ := credentials.signer(state, peerUsage) // Only a joining peer can lack a valid certificate.
+
 	tracked.port = p
 	tracked.id = nameOf(state)
 	tracked.proto = state.NegotiatedProtocol
-	tracked.signers = [2]string{credentials.ownSigner, credentials.signer(state)}
+	tracked.signers = [2]string{credentials.ownSigner, peerSigner}
 	tracked.opened = time.Now()
 
 	p.mu.Lock()
