@@ -45,6 +45,7 @@ type bootstrap struct {
 	unique chan struct{} // closed after checking that no other node is running with this node's identity
 
 	unresolvedCount atomic.Int32
+	votedAt         atomic.Int64 // when this node last gave another one its bootstrap vote, in Unix nanoseconds
 }
 
 func (b *bootstrap) register(mux *http.ServeMux) {
@@ -148,7 +149,11 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 	}
 
 	return wait.Retry(ctx, retryInterval, func() bool {
-		err := b.tryFormOrJoin(ctx)
+		var err error
+		if !b.node.inCluster() && !b.awaitsFirstLeader() {
+			err = b.tryFormOrJoin(ctx)
+		}
+
 		if b.node.inCluster() {
 			b.node.joinFault.Store(nil)
 			return true
@@ -160,6 +165,12 @@ func (b *bootstrap) formOrJoin(ctx context.Context) error {
 		}
 		return false
 	})
+}
+
+// awaitsFirstLeader reports whether the node that has this node's bootstrap vote may still be waiting for its election,
+// which begins within two timeouts. That node will then send the configuration, and until then can't accept a join.
+func (b *bootstrap) awaitsFirstLeader() bool {
+	return time.Since(time.Unix(0, b.votedAt.Load())) < 3*b.node.cfg.RaftTimeout
 }
 
 // formsAlone reports whether this node should form a single-node cluster, assuming that it isn't in a cluster yet.
@@ -377,6 +388,7 @@ func (b *bootstrap) serveVote(ctx context.Context, from model.NodeID, address st
 	// This node has never been in a cluster, so its disk can't have lost any votes, and it may take part in Raft elections
 	// right away. If it waited for a configuration from the leader, the first leader could never be elected.
 	b.votes.enableVoting(raftnet.Position{}, false)
+	b.votedAt.Store(time.Now().UnixNano())
 	return b.hello(), nil
 }
 

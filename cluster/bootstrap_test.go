@@ -35,6 +35,22 @@ func TestSingleNodeFormsACluster(t *testing.T) {
 	})
 }
 
+// Each connection costs a TLS handshake, so their number must not grow with the wait for the first election.
+func TestFoundersOpenFewConnections(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const maxDials = 80
+
+		h := newTestCluster(t)
+		h.raftTimeout = 10 * time.Second
+		h.startNodes(3)
+
+		t.Log("DIALS", h.net.Dials())
+		if dials := h.net.Dials(); dials > maxDials {
+			t.Errorf("three nodes opened %d connections to form a cluster, want at most %d", dials, maxDials)
+		}
+	})
+}
+
 // A node must start again after it was killed in the middle of its bootstrap, when Raft had stored the first term but
 // not yet the first configuration.
 func TestNodeKilledDuringBootstrapStartsAgain(t *testing.T) {

@@ -193,6 +193,14 @@ func (n *Net) Received(node string) int64 {
 	return n.received[node]
 }
 
+// Dials returns how many connections have been opened.
+func (n *Net) Dials() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	return n.dials
+}
+
 // Delay limits the TCP throughput from one node to another: each write arrives at least d after the previous one.
 func (n *Net) Delay(from, to string, d time.Duration) {
 	n.change(func() { n.faults.delay[link{from, to}] = d })
