@@ -403,7 +403,7 @@ func (r *Rotator) use(secrets transport.Secrets) error {
 func (r *Rotator) lostSecret(state State) bool {
 	// If a backup predates the first rotation, nothing else would ever end the old secret.
 	missedRotation := r.cfg.Recovered && state.Step == "" && len(r.cfg.Secrets) > 1
-	return r.cluster.Standalone() && (missedRotation || !state.isCurrent(r.Secrets()))
+	return r.cluster.Standalone() && (missedRotation || !state.isCurrent(r.Fingerprints()))
 }
 
 // AcceptsRevoked reports whether this node still accepts a secret that the cluster has dropped, as it does for a moment

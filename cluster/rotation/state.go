@@ -89,7 +89,7 @@ func (s State) WithoutRevoked(own transport.Secrets, isDetached bool) transport.
 // WouldRevive reports whether a standalone node with these secrets would undo a rotation. Such a node adopts secrets
 // that don't match the state, and the first of them then never expires, although the rotation has replaced it.
 func (s State) WouldRevive(own transport.Secrets) bool {
-	if len(own) == 0 || s.isCurrent(own) {
+	if len(own) == 0 || s.isCurrent(own.Fingerprints()) {
 		return false
 	}
 
@@ -113,16 +113,13 @@ func (s State) selectFrom(own transport.Secrets) (transport.Secrets, error) {
 	return selected, nil
 }
 
-// isCurrent reports whether the state is consistent with a node's own secrets. It isn't if the node has lost one of the
-// listed secrets, or if the state predates the secret that the node signs with.
-func (s State) isCurrent(own transport.Secrets) bool {
-	selected, err := s.selectFrom(own)
-	if err != nil {
-		return false
-	}
+// isCurrent reports whether the state is consistent with the fingerprints of a node's own secrets. It isn't if the node
+// has lost one of the listed secrets, or if the state predates the secret that the node signs with.
+func (s State) isCurrent(own []string) bool {
+	isLost := func(secret WantedSecret) bool { return !slices.Contains(own, secret.Fingerprint) }
+	signs := func(secret WantedSecret) bool { return secret.Fingerprint == own[0] }
 
-	_, listsSigningSecret := selected.Find(transport.Fingerprint(own[0]))
-	return listsSigningSecret
+	return !slices.ContainsFunc(s.Secrets, isLost) && slices.ContainsFunc(s.Secrets, signs)
 }
 
 // adopt returns a new State with a node's own secrets. All but the first expire when they were due to, or else after
