@@ -39,6 +39,12 @@ func (c *folderCount) version() uint64 {
 	return c.changes
 }
 
+func (c *folderCount) isEmpty() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.tally == tally{}
+}
+
 // savedCount is the entry for one folder in countsFile.
 type savedCount struct {
 	Tally   tally
@@ -136,7 +142,7 @@ func (s *files) countBlobs() error {
 
 	var group errgroup.Group
 	group.SetLimit(8)
-	for folder := range Folders {
+	for _, folder := range s.usedFolders() {
 		if hasSaved && saved[folder].Changed == s.changeTimes(folder) {
 			s.correctCount(folder, 0, saved[folder].Tally)
 			continue

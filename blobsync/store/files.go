@@ -261,12 +261,34 @@ func timestamp(t time.Time) string {
 // Walk calls fn with the digest and the size in bytes of every blob. It stops at the first error from fn, from ctx or
 // from reading a directory, and returns that error.
 func (s *files) Walk(ctx context.Context, fn func(d digest.Digest, size int64) error) error {
-	for folder := range Folders {
+	for _, folder := range s.usedFolders() {
 		if err := s.WalkFolder(ctx, folder, fn); err != nil {
 			return err
 		}
 	}
-	return nil
+	return ctx.Err()
+}
+
+// usedFolders returns the folders that may have a directory, or whose count a walk would have to correct. A small store
+// lacks most directories, and one listing costs less than trying to open them all.
+func (s *files) usedFolders() (used []int) {
+	exists := map[string]bool{}
+	isUnknown := false
+	for _, algorithm := range []digest.Algorithm{digest.SHA256, digest.SHA512} {
+		entries, err := os.ReadDir(s.path("blobs", string(algorithm)))
+		isUnknown = isUnknown || (err != nil && !errors.Is(err, fs.ErrNotExist))
+
+		for _, entry := range entries {
+			exists[entry.Name()] = true
+		}
+	}
+
+	for folder := range Folders {
+		if isUnknown || exists[fmt.Sprintf("%02x", folder)] || !s.counts[folder].isEmpty() {
+			used = append(used, folder)
+		}
+	}
+	return used
 }
 
 // Folders is the number of blob directories per digest algorithm. The first byte of a blob's digest selects its
