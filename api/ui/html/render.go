@@ -40,9 +40,14 @@ type Renderer struct {
 	compress func(http.Handler) http.HandlerFunc
 }
 
-// New returns a Renderer. It fails only if an embedded asset is missing or compression can't be set up. Templates are
+// New returns the Renderer. It fails only if an embedded asset is missing or compression can't be set up. Templates are
 // parsed on first use, so Render reports any errors in them.
-func New() (*Renderer, error) {
+func New() (*Renderer, error) { return sharedRenderer() }
+
+// sharedRenderer depends only on the embedded files, so all nodes of a process can use the same templates.
+var sharedRenderer = sync.OnceValues(newRenderer)
+
+func newRenderer() (*Renderer, error) {
 	version, err := hashAssets()
 	if err != nil {
 		return nil, err
