@@ -100,7 +100,7 @@ func New(
 	guard := accessGuard{
 		state:    state,
 		access:   control,
-		accounts: accounts.New(state, m, control.Snapshot, control.Now),
+		accounts: accounts.New(state, m, control.Snapshot, control.Now, control.Hasher),
 		mirror:   m,
 	}
 	changes := all.Repositories

@@ -48,11 +48,14 @@ type Accounts struct {
 	mirror   *mirror.Mirror
 	snapshot func() (*Snapshot, error)
 	now      func() time.Time
+	hasher   auth.Hasher
 }
 
 // New returns the accounts in state. snapshot returns this node's current permissions, without waiting for a quorum.
-func New(state *fsm.State, m *mirror.Mirror, snapshot func() (*Snapshot, error), now func() time.Time) *Accounts {
-	return &Accounts{state: state, mirror: m, snapshot: snapshot, now: now}
+func New(
+	state *fsm.State, m *mirror.Mirror, snapshot func() (*Snapshot, error), now func() time.Time, hasher auth.Hasher,
+) *Accounts {
+	return &Accounts{state: state, mirror: m, snapshot: snapshot, now: now, hasher: hasher}
 }
 
 // latestAccess waits for the latest state, and returns its access records.

@@ -226,7 +226,7 @@ func (a *Accounts) applyChange(p *fsm.Principal, in client.PrincipalChange, call
 	}
 
 	if in.Password != nil {
-		return setPassword(p, *in.Password)
+		return a.setPassword(p, *in.Password)
 	}
 	return nil
 }

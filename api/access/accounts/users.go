@@ -23,7 +23,7 @@ func (a *Accounts) AddUser(ctx context.Context, s Session, in client.UserRequest
 		}
 	}
 
-	user, err := parseUser(in)
+	user, err := a.parseUser(in)
 	if err != nil {
 		return false, invalid(err)
 	}
@@ -70,7 +70,7 @@ func (a *Accounts) createUser(
 
 // parseUser validates a request to add a user, and returns the record to store. The error describes every invalid
 // field.
-func parseUser(in client.UserRequest) (fsm.Principal, error) {
+func (a *Accounts) parseUser(in client.UserRequest) (fsm.Principal, error) {
 	user := fsm.Principal{Name: in.Name, Groups: in.Groups, Provider: in.Provider}
 
 	var credentialsErr error
@@ -83,7 +83,7 @@ func parseUser(in client.UserRequest) (fsm.Principal, error) {
 		user.Password = []byte(in.Hash)
 		credentialsErr = auth.CheckHash(user.Password)
 	default:
-		user.Password, credentialsErr = auth.HashPassword(in.Password)
+		user.Password, credentialsErr = a.hasher.Hash(in.Password)
 	}
 
 	return user, errors.Join(model.Blame("name", auth.CheckName(in.Name)), checkGroupNames(in.Groups), credentialsErr)
@@ -164,7 +164,7 @@ func checkGroupNames(names []string) error {
 	return errors.Join(errs...)
 }
 
-func setPassword(p *fsm.Principal, password string) error {
+func (a *Accounts) setPassword(p *fsm.Principal, password string) error {
 	if p.Robot {
 		return errors.New("a robot has secrets, not a password; use `pier robot rotate`")
 	}
@@ -172,7 +172,7 @@ func setPassword(p *fsm.Principal, password string) error {
 		return errExternalPassword(p.Provider, p.Name)
 	}
 
-	hash, err := auth.HashPassword(password)
+	hash, err := a.hasher.Hash(password)
 	if err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (a *Accounts) ChangePassword(ctx context.Context, s Session, in client.Pass
 	}
 
 	return a.editPrincipal(ctx, s, caller.Name, func(user *fsm.Principal) (err error) {
-		user.Password, err = auth.HashPassword(in.New)
+		user.Password, err = a.hasher.Hash(in.New)
 		return err
 	})
 }

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -52,19 +53,27 @@ const (
 	queueWait = 30 * time.Second
 
 	// dummyHash stands in for the hash of an account that has none, so that rejecting an unknown name takes as long as
-	// rejecting a wrong password. It is the hash of a random password that has been discarded.
-	dummyHash = "$2a$10$2Vrmz.E0DCHJMuP3eluscOFbCJMwROTbZ/TmhSXd1Xxl8MftjZaaC"
+	// rejecting a wrong password. It comes from a random password that has been discarded, and has a verb for the cost.
+	dummyHash = "$2a$%02d$2Vrmz.E0DCHJMuP3eluscOFbCJMwROTbZ/TmhSXd1Xxl8MftjZaaC"
 )
 
-// HashPassword returns the bcrypt hash of a user's password. It returns an error if the password is shorter than 8
-// bytes, or longer than the 72 bytes that bcrypt supports.
-func HashPassword(password string) ([]byte, error) {
+// Hasher hashes the passwords of users. No setting reaches it, so the binary always uses the zero value.
+type Hasher struct {
+	// Cost replaces bcrypt's usual cost in tests that create many users, or send many wrong passwords.
+	Cost int
+}
+
+func (h Hasher) cost() int { return cmp.Or(h.Cost, bcryptCost) }
+
+// Hash returns the bcrypt hash of a user's password. It returns an error if the password is shorter than 8 bytes, or
+// longer than the 72 bytes that bcrypt supports.
+func (h Hasher) Hash(password string) ([]byte, error) {
 	if len(password) < minPassword || len(password) > maxPassword {
 		return nil, model.Blame("password", fmt.Errorf(
 			"a password must have %d to %d bytes; this one has %d", minPassword, maxPassword, len(password)))
 	}
 
-	return bcrypt.GenerateFromPassword([]byte(password), bcryptCost)
+	return bcrypt.GenerateFromPassword([]byte(password), h.cost())
 }
 
 // CheckHash validates a password hash that is imported from another tool, such as `htpasswd -B`. It returns an error if
@@ -141,11 +150,11 @@ type verified struct {
 }
 
 // NewAuthenticator returns an Authenticator that uses external to check the passwords of users from identity providers.
-func NewAuthenticator(now func() time.Time, external ExternalUsers) *Authenticator {
+func NewAuthenticator(now func() time.Time, external ExternalUsers, hasher Hasher) *Authenticator {
 	return &Authenticator{
 		now:      now,
 		key:      []byte(rand.Text()),
-		dummy:    []byte(dummyHash),
+		dummy:    fmt.Appendf(nil, dummyHash, hasher.cost()),
 		compare:  bcrypt.CompareHashAndPassword,
 		external: external,
 

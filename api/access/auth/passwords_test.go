@@ -52,7 +52,7 @@ func cheapHash(t *testing.T, password string) []byte {
 func newTestAuthenticator(t *testing.T) (*Authenticator, *clock) {
 	t.Helper()
 	c := &clock{at: time.Unix(1_000_000, 0)}
-	l := NewAuthenticator(c.now, nil)
+	l := NewAuthenticator(c.now, nil, Hasher{})
 	if cost, err := bcrypt.Cost(l.dummy); cost != bcryptCost {
 		t.Errorf("bcrypt cost for an unknown name = %d, want %d (error: %v)", cost, bcryptCost, err)
 	}
@@ -557,9 +557,9 @@ func TestPasswordLengthAndHashCostAreLimited(t *testing.T) {
 	for n, want := range map[int]bool{
 		0: false, minPassword - 1: false, minPassword: true, maxPassword: true, maxPassword + 1: false,
 	} {
-		hash, err := HashPassword(strings.Repeat("x", n))
+		hash, err := Hasher{}.Hash(strings.Repeat("x", n))
 		if (err == nil) != want {
-			t.Errorf("HashPassword of %d bytes = %v, want success: %v", n, err, want)
+			t.Errorf("Hash of %d bytes = %v, want success: %v", n, err, want)
 		}
 		if cost, _ := bcrypt.Cost(hash); err == nil && cost != bcryptCost {
 			t.Errorf("bcrypt cost of a new hash = %d, want %d", cost, bcryptCost)

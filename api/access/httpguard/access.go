@@ -32,6 +32,8 @@ type Config struct {
 	TokenTTL time.Duration
 	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
+	// Hasher hashes new passwords, and decides how long a failed login takes.
+	Hasher auth.Hasher
 	// Dial connects to OpenID issuers and LDAP servers. If it is nil, a default net.Dialer is used.
 	Dial sso.DialFunc
 	// Namespaces returns the upstream registries that are currently mirrored. It may be nil if there are none.
@@ -74,7 +76,7 @@ func New(cfg Config, state *fsm.State, log *propose.GuardedLog, logger *slog.Log
 	c.authenticator = authenticator{
 		Config:    cfg,
 		logger:    logger,
-		logins:    auth.NewAuthenticator(cfg.Now, directories{providers, bindings{control: c}}),
+		logins:    auth.NewAuthenticator(cfg.Now, directories{providers, bindings{control: c}}, cfg.Hasher),
 		providers: providers,
 		issuers:   issuers,
 		bindings:  bindings{control: c},

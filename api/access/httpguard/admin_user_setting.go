@@ -22,6 +22,7 @@ import (
 type FirstUser struct {
 	Name         string
 	PasswordFile string
+	Hasher       auth.Hasher
 	State        *fsm.State
 	Log          propose.Log
 	Logger       *slog.Logger
@@ -63,7 +64,7 @@ func (u FirstUser) add(ctx context.Context) error {
 		return fmt.Errorf("admin-password-file: %w", err)
 	}
 
-	hash, passwordErr := auth.HashPassword(strings.TrimRight(string(password), "\r\n"))
+	hash, passwordErr := u.Hasher.Hash(strings.TrimRight(string(password), "\r\n"))
 	if err := errors.Join(passwordErr, auth.CheckName(u.Name)); err != nil {
 		return fmt.Errorf("admin-user: %w", err)
 	}

@@ -164,7 +164,7 @@ func TestFirstUserCannotBeImported(t *testing.T) {
 		n := startNode(t, func(c *config.Config) { c.Listen = "0.0.0.0:0" })
 		control := controlOf(n)
 
-		hash, err := auth.HashPassword("imported password")
+		hash, err := auth.Hasher{}.Hash("imported password")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"pier/api/access/auth"
 	"pier/blobsync"
 	"pier/cluster"
 	"pier/cluster/raftlog"
@@ -70,6 +71,8 @@ type Options struct {
 	RuntimeDir string
 	// WithoutChecks turns off the doctor's checks of this node, so that tests can see what its failing work shows.
 	WithoutChecks bool
+	// Hasher lets tests make passwords cheap to check.
+	Hasher auth.Hasher
 	// StatDisk replaces disk.Stat, so that tests can simulate small and full disks.
 	StatDisk func(dir string) (disk.Stats, error)
 	// SpareSize is the size in bytes of the file that reserves space for a full disk. Zero selects the default.

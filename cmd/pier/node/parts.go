@@ -202,6 +202,7 @@ func (p *parts) accessConfig() httpguard.Config {
 		},
 		Keys:        p.keys.Load,
 		ClientCerts: p.certs.Clients,
+		Hasher:      p.opts.Hasher,
 		Closed:      p.cfg.StartsClosed(),
 		Now:         p.opts.Clock,
 		Dial:        p.opts.dialer(),
@@ -339,6 +340,7 @@ func (p *parts) addFirstUser(ctx context.Context) error {
 	firstUser := httpguard.FirstUser{
 		Name:         settings.AdminUser,
 		PasswordFile: settings.AdminPasswordFile,
+		Hasher:       p.opts.Hasher,
 		State:        p.state.State,
 		Log:          p.proposer,
 		Logger:       p.opts.Logger,

@@ -286,7 +286,7 @@ func (p *plan) readPassword() error {
 	if err != nil {
 		return err
 	}
-	if _, err := auth.HashPassword(password); err != nil {
+	if _, err := new(auth.Hasher).Hash(password); err != nil {
 		return err
 	}
 

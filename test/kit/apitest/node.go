@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/crypto/bcrypt"
+
 	"pier/api"
 	"pier/api/access/auth"
 	"pier/api/access/httpguard"
@@ -110,7 +112,11 @@ func (n *Node) healthyConfig() api.Config {
 
 			Outcomes: new(outcome.Tracker),
 		},
-		Access: httpguard.Config{Keys: func() *auth.Keys { return nil }, Dial: n.fixture.Net.DialContext},
+		Access: httpguard.Config{
+			Keys:   func() *auth.Keys { return nil },
+			Hasher: auth.Hasher{Cost: bcrypt.MinCost},
+			Dial:   n.fixture.Net.DialContext,
+		},
 		Options: admin.Options{
 			SharedSettings: func() map[string]string { return nil },
 			TrustSettings:  func() map[string]string { return nil },

@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+	"golang.org/x/crypto/bcrypt"
 
+	"pier/api/access/auth"
 	"pier/api/client"
 	"pier/blobsync/store"
 	"pier/cluster/transport"
@@ -361,6 +363,7 @@ func (x *Node) TryStart() error {
 		TrailingLogs:   x.cluster.opts.TrailingLogs,
 		WithoutChecks:  x.cluster.opts.WithoutChecks,
 		DeferCheckSize: x.DeferCheckSize,
+		Hasher:         auth.Hasher{Cost: bcrypt.MinCost},
 		StatDisk:       x.Disk.stat,
 		SpareSize:      x.Disk.spareSize,
 	})
