@@ -22,19 +22,27 @@ const maxValidated = 256 << 10
 
 // validator checks the JSON responses of the admin API against its OpenAPI document. It is safe for concurrent use.
 type validator struct {
-	mu sync.Mutex
-	// document is parsed when the first response is validated.
-	document struct {
-		Paths      map[string]map[string]struct{ Responses map[string]response }
-		Components struct {
-			Responses map[string]response
-			Schemas   map[string]json.RawMessage
-		}
-	}
-	// compiled caches the compiled schemas, keyed by their JSON text.
-	compiled   map[string]*jsonschema.Resolved
+	mu         sync.Mutex
 	mismatches []error
 }
+
+// document is the part of the OpenAPI document that describes responses. It is safe for concurrent use.
+type document struct {
+	Paths      map[string]map[string]struct{ Responses map[string]response }
+	Components struct {
+		Responses map[string]response
+		Schemas   map[string]json.RawMessage
+	}
+
+	// compiled maps the JSON text of a schema to its *jsonschema.Resolved.
+	compiled sync.Map
+}
+
+// sharedDocument lets all tests use the same compiled schemas.
+var sharedDocument = sync.OnceValues(func() (*document, error) {
+	parsed := new(document)
+	return parsed, json.Unmarshal([]byte(admin.OpenAPI), parsed)
+})
 
 type response struct {
 	Content map[string]struct{ Schema json.RawMessage }
@@ -63,14 +71,19 @@ func (v *validator) record(method, path string, status int, body []byte) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
-	if err := v.validate(method, path, status, body); err != nil {
+	if err := validate(method, path, status, body); err != nil {
 		mismatch := fmt.Errorf("the %d response to %s %s doesn't match openapi.json: %w", status, method, path, err)
 		v.mismatches = append(v.mismatches, mismatch)
 	}
 }
 
-func (v *validator) validate(method, path string, status int, body []byte) error {
-	schema, err := v.schemaFor(method, path, status)
+func validate(method, path string, status int, body []byte) error {
+	openAPI, err := sharedDocument()
+	if err != nil {
+		return err
+	}
+
+	schema, err := openAPI.schemaFor(method, path, status)
 	if err != nil {
 		return err
 	}
@@ -83,17 +96,10 @@ func (v *validator) validate(method, path string, status int, body []byte) error
 }
 
 // schemaFor returns the schema that the OpenAPI document gives for a response. All error responses share one schema.
-func (v *validator) schemaFor(method, path string, status int) (*jsonschema.Resolved, error) {
-	if v.compiled == nil {
-		v.compiled = map[string]*jsonschema.Resolved{}
-		if err := json.Unmarshal([]byte(admin.OpenAPI), &v.document); err != nil {
-			return nil, err
-		}
-	}
-
-	documented := v.document.Components.Responses["Refusal"]
+func (d *document) schemaFor(method, path string, status int) (*jsonschema.Resolved, error) {
+	documented := d.Components.Responses["Refusal"]
 	if status < http.StatusBadRequest {
-		documented = v.document.Paths[path][strings.ToLower(method)].Responses[strconv.Itoa(status)]
+		documented = d.Paths[path][strings.ToLower(method)].Responses[strconv.Itoa(status)]
 	}
 
 	text := string(documented.Content["application/json"].Schema)
@@ -101,22 +107,25 @@ func (v *validator) schemaFor(method, path string, status int) (*jsonschema.Reso
 		return nil, errors.New("the document describes no JSON response with this status")
 	}
 
-	if v.compiled[text] == nil {
-		schema, err := v.compile(text)
-		if err != nil {
-			return nil, err
-		}
-		v.compiled[text] = schema
+	if schema, ok := d.compiled.Load(text); ok {
+		return schema.(*jsonschema.Resolved), nil
 	}
-	return v.compiled[text], nil
+
+	schema, err := d.compile(text)
+	if err != nil {
+		return nil, err
+	}
+
+	d.compiled.Store(text, schema)
+	return schema, nil
 }
 
 // compile resolves a schema together with the schemas that it refers to. Unlike the OpenAPI document, the result
 // rejects unknown fields, so that an undocumented field fails the test.
-func (v *validator) compile(text string) (*jsonschema.Resolved, error) {
+func (d *document) compile(text string) (*jsonschema.Resolved, error) {
 	var root jsonschema.Schema
 	defs := map[string]*jsonschema.Schema{}
-	if err := v.parseSchema(text, &root, defs); err != nil {
+	if err := d.parseSchema(text, &root, defs); err != nil {
 		return nil, err
 	}
 
@@ -129,7 +138,7 @@ const schemaPrefix = "#/components/schemas/"
 var schemaReference = regexp.MustCompile(schemaPrefix + `(\w+)`)
 
 // parseSchema decodes text into schema, and adds the schemas that it refers to, directly or indirectly, to defs.
-func (v *validator) parseSchema(text string, schema *jsonschema.Schema, defs map[string]*jsonschema.Schema) error {
+func (d *document) parseSchema(text string, schema *jsonschema.Schema, defs map[string]*jsonschema.Schema) error {
 	if err := json.Unmarshal([]byte(strings.ReplaceAll(text, schemaPrefix, "#/$defs/")), schema); err != nil {
 		return err
 	}
@@ -141,7 +150,7 @@ func (v *validator) parseSchema(text string, schema *jsonschema.Schema, defs map
 		}
 
 		defs[name] = &jsonschema.Schema{}
-		if err := v.parseSchema(string(v.document.Components.Schemas[name]), defs[name], defs); err != nil {
+		if err := d.parseSchema(string(d.Components.Schemas[name]), defs[name], defs); err != nil {
 			return err
 		}
 		defs[name].AdditionalProperties = &jsonschema.Schema{Not: &jsonschema.Schema{}}
