@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,6 +27,7 @@ import (
 
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/commands/dev"
+	"pier/cmd/pier/commands/health"
 	"pier/test/kit/ports"
 	"pier/test/kit/ramdisk"
 	"pier/test/kit/tier"
@@ -36,6 +38,10 @@ import (
 // testscript.Main would do the same, but would also define the script command `pier`.
 func TestMain(m *testing.M) {
 	isolateFromMachine()
+
+	// As in main, the ballast keeps a small heap from being collected many times a second.
+	ballast := make([]byte, ballastSize/3)
+	defer runtime.KeepAlive(ballast)
 
 	switch {
 	case filepath.Base(os.Args[0]) != "pier":
@@ -160,9 +166,14 @@ func setPorts(e *testscript.Env) error {
 // await implements the script command `await DIR`, which waits until the node in that data directory accepts pushes.
 func await(ts *testscript.TestScript, _ bool, args []string) {
 	poll(ts, "the node of "+args[0]+" didn't become ready", func() bool {
-		// The command runs in this process, because starting one for each attempt would starve the node of CPU time.
-		health := []string{"health", "--push", "--data-dir", ts.MkAbs(args[0])}
-		return run(context.Background(), health, io.Discard, io.Discard) == 0
+		// Building the whole tree of commands for each attempt would starve the node of CPU time.
+		check := health.New()
+		check.SetArgs([]string{"--push", "--data-dir", ts.MkAbs(args[0])})
+		check.SetOut(io.Discard)
+		check.SetErr(io.Discard)
+		check.SilenceUsage = true
+
+		return check.Execute() == nil
 	})
 }
 

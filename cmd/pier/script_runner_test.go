@@ -31,6 +31,7 @@ type invocation struct {
 	Args        []string
 	Environment []string
 	Dir         string
+	Stdin       []byte
 }
 
 // runner is the test's side of a runner.
@@ -60,11 +61,10 @@ func runPier(ts *testscript.TestScript, wantsFailure bool, args []string) {
 
 // invoke runs pier for a script, leaves its output for the script's next commands, and returns its exit code.
 //
-// Only a new process can receive the script's standard input. The long tier always starts one, to show that no script
-// depends on what an earlier command has left in the runner's memory.
+// The long tier starts a process for each command, to show that no script depends on what an earlier command has left in
+// the runner's memory.
 func invoke(ts *testscript.TestScript, args []string) (code int) {
-	environment, hasInput := stateOf(ts)
-	if hasInput || tier.IsLong() {
+	if tier.IsLong() {
 		err := ts.Exec("pier", args...)
 		if exit, failed := errors.AsType[*exec.ExitError](err); failed {
 			return exit.ExitCode()
@@ -74,12 +74,12 @@ func invoke(ts *testscript.TestScript, args []string) (code int) {
 		return 0
 	}
 
+	request := newInvocation(ts, args)
 	r := ts.Value(runnerKey{}).(*runner)
 	if r.process == nil {
-		r.start(ts, environment)
+		r.start(ts, request.Environment)
 	}
 
-	request := invocation{Args: args, Environment: environment, Dir: ts.MkAbs(".")}
 	ts.Check(json.NewEncoder(r.requests).Encode(request))
 	_, responseErr := fmt.Fscanln(r.responses, &code)
 
@@ -90,15 +90,19 @@ func invoke(ts *testscript.TestScript, args []string) (code int) {
 	return code
 }
 
-// stateOf returns a script's environment, and whether the command `stdin` has provided input for the next command. It
-// reads private fields, because testscript v1.16.0 has no methods for either.
-func stateOf(ts *testscript.TestScript) (environment []string, hasInput bool) {
+// newInvocation returns a command with the script's directory and environment, and takes the input that the script has
+// provided with `stdin`. It reads private fields, because testscript v1.16.0 has no methods for the last two.
+func newInvocation(ts *testscript.TestScript, args []string) invocation {
 	fields := reflect.ValueOf(ts).Elem()
+	request := invocation{Args: args, Dir: ts.MkAbs("."), Stdin: []byte(fields.FieldByName("stdin").String())}
 	for _, variable := range fields.FieldByName("env").Seq2() {
-		environment = append(environment, variable.String())
+		request.Environment = append(request.Environment, variable.String())
 	}
 
-	return environment, fields.FieldByName("stdin").Len() > 0
+	if len(request.Stdin) > 0 {
+		ts.Check(ts.Exec("true")) // Only running a program makes testscript forget the input.
+	}
+	return request
 }
 
 // start starts the runner's process, which ends with the script.
@@ -172,9 +176,17 @@ func (i invocation) execute() int {
 	}
 	isolateFromMachine()
 
-	if err := os.Chdir(i.Dir); err != nil {
+	stdin, feed, pipeErr := os.Pipe()
+	if err := errors.Join(pipeErr, os.Chdir(i.Dir)); err != nil {
 		panic(err)
 	}
+	defer stdin.Close()
+
+	os.Stdin = stdin
+	go func() {
+		_, _ = feed.Write(i.Stdin) // The command needn't read its input.
+		_ = feed.Close()
+	}()
 
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
