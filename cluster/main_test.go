@@ -9,6 +9,5 @@ import (
 
 func TestMain(m *testing.M) {
 	ramdisk.Use()
-	wait.SetParallel(12)
 	wait.Main(m)
 }
