@@ -16,9 +16,10 @@ func TestMarkdownLinksResolve(t *testing.T) {
 	}
 
 	link := regexp.MustCompile(`\]\(([^):#]*)(?:#([^)]+))?\)`)
+	anchorsByPage := map[string]map[string]bool{}
 	for _, page := range pages {
 		for _, match := range link.FindAllStringSubmatch(readFile(t, page), -1) {
-			checkLink(t, page, match[1], match[2])
+			checkLink(t, page, match[1], match[2], anchorsByPage)
 		}
 	}
 }
@@ -41,8 +42,9 @@ func TestManualListsEveryPage(t *testing.T) {
 	}
 }
 
-// checkLink checks a link to file#anchor on a page. An empty file refers to the page itself.
-func checkLink(t *testing.T, page, file, anchor string) {
+// checkLink checks a link to file#anchor on a page. An empty file refers to the page itself. anchorsByPage caches
+// the results of anchors.
+func checkLink(t *testing.T, page, file, anchor string, anchorsByPage map[string]map[string]bool) {
 	target := page
 	if file != "" {
 		target = filepath.Join(filepath.Dir(page), file)
@@ -53,7 +55,14 @@ func checkLink(t *testing.T, page, file, anchor string) {
 		return
 	}
 
-	if anchor != "" && !anchors(t, target)[anchor] {
+	if anchor == "" {
+		return
+	}
+
+	if anchorsByPage[target] == nil {
+		anchorsByPage[target] = anchors(t, target)
+	}
+	if !anchorsByPage[target][anchor] {
 		t.Errorf("%s: %s has no heading #%s", page, target, anchor)
 	}
 }
