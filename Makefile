@@ -100,9 +100,10 @@ test-long: ## run the full tier with still more repetitions, on a real disk
 test-dashboard: ## check that the Grafana dashboard is up to date; ARGS=-update regenerates it
 	cd test/repo/dashboard && $(GO_TEST) -count=1 . $(ARGS)
 
+# The timeout is long, because CI gives this suite only the CPU time that others leave.
 .PHONY: race-core
 race-core: ## run the race detector on the four core packages
-	.ci/race ./fsm ./cluster ./blobsync ./images ./test/integration/images
+	.ci/race -timeout 25m ./fsm ./cluster ./blobsync ./images ./test/integration/images
 
 .PHONY: race
 race: ## run the race detector on all regular tests
