@@ -4,9 +4,9 @@ on:
   workflow_call:
     inputs:
       suites:
-        description: The arguments of .ci/run. Without any, it runs the suites for a change.
+        description: The names of the suites to run.
         type: string
-        default: ""
+        required: true
 permissions:
   contents: read
 jobs:
@@ -33,4 +33,3 @@ jobs:
       - run: echo "$SUITES" | xargs .ci/run
         env:
           SUITES: ${{ inputs.suites }}
-          CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
