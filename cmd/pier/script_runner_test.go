@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"github.com/rogpeppe/go-internal/testscript"
+	"golang.org/x/sys/unix"
 
 	"pier/test/kit/tier"
 )
@@ -180,9 +181,11 @@ func (i invocation) execute() int {
 	if err := errors.Join(pipeErr, os.Chdir(i.Dir)); err != nil {
 		panic(err)
 	}
-	defer stdin.Close()
 
-	os.Stdin = stdin
+	// Some commands open /dev/stdin, so replacing os.Stdin wouldn't be enough.
+	if err := errors.Join(unix.Dup2(int(stdin.Fd()), unix.Stdin), stdin.Close()); err != nil {
+		panic(err)
+	}
 	go func() {
 		_, _ = feed.Write(i.Stdin) // The command needn't read its input.
 		_ = feed.Close()
