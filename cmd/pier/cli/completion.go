@@ -36,11 +36,16 @@ func (s *Session) addCompletion(cmd *cobra.Command) {
 	}
 
 	for flag, kind := range map[string]string{"repository": "REPOSITORY", "user": "ACCOUNT"} {
+		// Cobra would first merge the flags of all parents, which adds up over all commands at each start.
+		if cmd.Flags().Lookup(flag) == nil && cmd.PersistentFlags().Lookup(flag) == nil {
+			continue
+		}
+
 		complete := func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 			return s.complete(cmd, kind, typed)
 		}
 
-		// Registration fails harmlessly if the command doesn't have the flag, or already has a completion for it.
+		// Registration fails harmlessly if the flag already has a completion.
 		_ = cmd.RegisterFlagCompletionFunc(flag, complete)
 	}
 }
