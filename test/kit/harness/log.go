@@ -12,13 +12,13 @@ import (
 	"pier/fsm"
 )
 
-// logRecorder keeps a node's log lines across restarts, and forwards them to t.Log.
+// logRecorder keeps a node's log lines across restarts, and forwards them to the test's output.
 type logRecorder struct {
 	t testing.TB
 
 	mu    sync.Mutex
 	lines []string
-	// testEnded stops the forwarding, because t.Log panics after the test has ended.
+	// testEnded stops the forwarding, because the output panics after the test has ended.
 	testEnded bool
 	// hasBug makes the message about an undecodable command panic; see Node.SetBug.
 	hasBug bool
@@ -57,7 +57,7 @@ func (r *logRecorder) Write(p []byte) (int, error) {
 
 	r.lines = append(r.lines, line)
 	if !r.testEnded {
-		r.t.Log(line)
+		_, _ = r.t.Output().Write(p)
 	}
 	return len(p), nil
 }
