@@ -10,6 +10,5 @@ import (
 // Main runs the tests of a package that starts clusters, and fails if they leak a goroutine. Call it from TestMain.
 func Main(m *testing.M) {
 	ramdisk.Use()
-	wait.SetParallel(4)
 	wait.Main(m)
 }
