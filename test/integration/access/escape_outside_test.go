@@ -264,6 +264,13 @@ func ownerMayChange(document fsm.Document) bool {
 
 // checkOutside fails the test if anything outside the namespace has changed during this round.
 func (e *escape) checkOutside() {
+	// Most calls are refused before they reach the log, and leave the state that the last check has seen.
+	index := e.node.State().AppliedIndex()
+	if index == e.checkedIndex {
+		return
+	}
+	e.checkedIndex = index
+
 	now := e.describeOutside()
 	for _, description := range []map[string]string{e.outside, now} {
 		for key := range description {

@@ -79,6 +79,7 @@ type escape struct {
 	outside       map[string]string // see describeOutside
 	outsideImages []harness.Image   // the first one has never been in the namespace
 	outsideUpload string
+	checkedIndex  uint64 // the log index at which checkOutside last compared the state
 
 	history    []string
 	successes  map[string]int // by the name of the call
