@@ -45,6 +45,10 @@ func offerDeviceFlow(t *testing.T, provider *oidc.Server, responses ...string) {
 }
 
 func TestSSHLoginUsesDeviceFlow(t *testing.T) {
+	inOwnProcess(t, testSSHLoginUsesDeviceFlow)
+}
+
+func testSSHLoginUsesDeviceFlow(t *testing.T) {
 	server, provider := startNodeWithOIDCProvider(t)
 	t.Setenv("SSH_CONNECTION", "192.0.2.1 1 192.0.2.2 22")
 

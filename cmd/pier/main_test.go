@@ -87,6 +87,8 @@ func installAsPier() (uninstall func()) {
 }
 
 func TestScripts(t *testing.T) {
+	t.Parallel()
+
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script",
 		Setup: func(e *testscript.Env) error {

@@ -15,6 +15,10 @@ import (
 
 // `pier cluster secret rotate` prints which nodes it is waiting for, and then when the old secret expires.
 func TestSecretRotatePrintsPendingNodesAndExpiry(t *testing.T) {
+	inOwnProcess(t, testSecretRotatePrintsPendingNodesAndExpiry)
+}
+
+func testSecretRotatePrintsPendingNodesAndExpiry(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 
 	until := time.Date(2026, 12, 26, 12, 0, 0, 0, time.UTC)

@@ -88,6 +88,8 @@ func (w stalledWriter) Write(p []byte) (int, error) {
 
 // A node that fails to start exits, even if nothing reads its log.
 func TestFailedServeExitsAlthoughLogOutputBlocks(t *testing.T) {
+	t.Parallel()
+
 	stalled := make(stalledWriter)
 	defer close(stalled)
 	if code := run(t.Context(), []string{"serve", "--data-dir", os.DevNull}, io.Discard, stalled); code != 1 {

@@ -13,6 +13,10 @@ import (
 // `systemctl start pier` must return even without a quorum, and the next command must be able to reach the node. The
 // node must also notify systemd's watchdog, with or without a quorum.
 func TestSystemdIsNotifiedOfTheStart(t *testing.T) {
+	inOwnProcess(t, testSystemdIsNotifiedOfTheStart)
+}
+
+func testSystemdIsNotifiedOfTheStart(t *testing.T) {
 	for name, flags := range map[string]string{
 		"alone":          "",
 		"first of three": "--join 127.0.0.1:1 --bootstrap-expect 3 --cluster-secret-file secret",
