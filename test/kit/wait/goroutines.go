@@ -16,13 +16,13 @@ import (
 // Goroutines get 30 seconds to exit, because on shutdown memberlist v0.6.0 doesn't wait for its last probe, and
 // net/http doesn't wait for pending dials and closing connections.
 func Main(m *testing.M, ignore ...goleak.Option) {
-	collectLessOften()
+	CollectLessOften()
 	goleak.VerifyTestMain(settling{m, ignore}, ignore...)
 }
 
-// collectLessOften lets the heap triple between garbage collections, unless GOGC is set or benchmarks run. Nodes inside
+// CollectLessOften lets the heap triple between garbage collections, unless GOGC is set or benchmarks run. Nodes inside
 // a test lack the ballast of the real binary, so their small heaps would be collected many times a second.
-func collectLessOften() {
+func CollectLessOften() {
 	flag.Parse()
 	if os.Getenv("GOGC") == "" && flag.Lookup("test.bench").Value.String() == "" {
 		debug.SetGCPercent(200)
