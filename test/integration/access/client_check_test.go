@@ -37,13 +37,13 @@ import (
 
 const allStepsPass = "ok ok ok ok ok"
 
-// fault is what a proxy does with a request. It may call pass to hand the request to the node.
-type fault func(w http.ResponseWriter, r *http.Request, pass http.HandlerFunc)
+// proxyFault is what a proxy does with a request. It may call pass to hand the request to the node.
+type proxyFault func(w http.ResponseWriter, r *http.Request, pass http.HandlerFunc)
 
 func noFault(w http.ResponseWriter, r *http.Request, pass http.HandlerFunc) { pass(w, r) }
 
 // only applies a fault to the requests with a method whose paths contain a text.
-func only(method, text string, f fault) fault {
+func only(method, text string, f proxyFault) proxyFault {
 	return func(w http.ResponseWriter, r *http.Request, pass http.HandlerFunc) {
 		if r.Method == method && strings.Contains(r.URL.Path, text) {
 			f(w, r, pass)
@@ -53,11 +53,11 @@ func only(method, text string, f fault) fault {
 	}
 }
 
-func respond(status int, body string) fault {
+func respond(status int, body string) proxyFault {
 	return func(w http.ResponseWriter, _ *http.Request, _ http.HandlerFunc) { http.Error(w, body, status) }
 }
 
-func setHeader(name, value string) fault {
+func setHeader(name, value string) proxyFault {
 	return func(w http.ResponseWriter, r *http.Request, pass http.HandlerFunc) {
 		r.Header.Set(name, value)
 		pass(w, r)
@@ -65,7 +65,7 @@ func setHeader(name, value string) fault {
 }
 
 // rewrite lets edit change the node's response.
-func rewrite(edit func(*httptest.ResponseRecorder)) fault {
+func rewrite(edit func(*httptest.ResponseRecorder)) proxyFault {
 	return func(w http.ResponseWriter, r *http.Request, pass http.HandlerFunc) {
 		response := httptest.NewRecorder()
 		pass(response, r)
@@ -78,7 +78,7 @@ func rewrite(edit func(*httptest.ResponseRecorder)) fault {
 }
 
 // trickle sends a download in pieces of 128 KiB, with a pause after each.
-func trickle(pause time.Duration) fault {
+func trickle(pause time.Duration) proxyFault {
 	return func(w http.ResponseWriter, r *http.Request, pass http.HandlerFunc) {
 		response := httptest.NewRecorder()
 		pass(response, r)
@@ -146,7 +146,7 @@ func (s *checkedSite) serve(certificate *testca.Pair, handler http.Handler) stri
 }
 
 // proxy starts a reverse proxy with a fault, and returns its URL.
-func (s *checkedSite) proxy(f fault) string {
+func (s *checkedSite) proxy(f proxyFault) string {
 	node, err := url.Parse(s.Nodes[0].URL())
 	s.Must(err)
 
@@ -259,7 +259,7 @@ func TestClientCheckNamesEachFaultOfTheWay(t *testing.T) {
 		})
 
 		for what, c := range map[string]struct {
-			fault          fault
+			fault          proxyFault
 			statuses, text string
 		}{
 			"no fault":              {noFault, allStepsPass, "logged in as pusher"},

@@ -42,7 +42,7 @@ func (s *site) flipBits(key string, masks ...byte) {
 }
 
 func layerDigest(img harness.Image) digest.Digest {
-	location, _ := largestLayer(img)
+	location, _ := largestBlob(img)
 	return digest.Digest(path.Base(location))
 }
 
@@ -241,7 +241,7 @@ func TestCacheNodeNeedsNoAccessToTheBucket(t *testing.T) {
 		call(s, client.SetBucket, settings)
 		s.moveBlobsToBucket()
 
-		location, _ := largestLayer(img)
+		location, _ := largestBlob(img)
 		_, _, err := cache.Want(http.StatusOK, http.MethodHead, location, nil)
 		s.Must(err)
 		s.Must(cache.Pull(img))

@@ -47,7 +47,7 @@ func (s *site) surviveOutage(cold harness.Image, fault http.HandlerFunc) {
 	fresh := s.push("fresh", 5000)
 	s.pull(cached, fresh)
 
-	path, _ := largestLayer(cold)
+	path, _ := largestBlob(cold)
 	_, _, err := s.Nodes[0].Want(http.StatusServiceUnavailable, "GET", path, nil)
 	s.Must(err)
 
@@ -84,7 +84,7 @@ func TestPushRepairsLostAndDamagedObjects(t *testing.T) {
 	for name, harm := range harms {
 		t.Run(name, func(t *testing.T) {
 			withColdImage(t, 3, func(t *testing.T, s *site, img harness.Image) {
-				path, content := largestLayer(img)
+				path, content := largestBlob(img)
 				harm(s, s.s3.Keys(blobKeys + "sha256/" + digest.FromBytes(content).Encoded())[0])
 
 				if _, _, err := s.Nodes[0].Want(http.StatusOK, "GET", path, nil); err == nil {
@@ -220,7 +220,7 @@ func TestRemovingTheBucketRefetchesDamagedCachedLayers(t *testing.T) {
 		s.takeSnapshot()
 		advanceClock(time.Minute)
 
-		_, content := largestLayer(img)
+		_, content := largestBlob(img)
 		s.Must(os.WriteFile(s.Nodes[0].BlobPath(digest.FromBytes(content)), make([]byte, len(content)), 0o600))
 
 		call(s, client.RemoveBucket, client.None{})

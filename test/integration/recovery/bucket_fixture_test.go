@@ -235,7 +235,7 @@ func (s *site) wantAtMostRequests(pattern string, most int) {
 	}
 }
 
-func largestLayer(img harness.Image) (path string, content []byte) {
+func largestBlob(img harness.Image) (path string, content []byte) {
 	for d, blob := range img.Blobs {
 		if len(blob) > len(content) {
 			path = "/v2/" + img.Repo + "/blobs/" + d.String()

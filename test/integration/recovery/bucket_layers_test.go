@@ -114,7 +114,7 @@ func TestClientsShareOneDownload(t *testing.T) {
 	tier.Full(t)
 
 	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
-		path, want := largestLayer(s.push("app", 5*mib))
+		path, want := largestBlob(s.push("app", 5*mib))
 		s.moveBlobsToBucket()
 		s.s3.TakeRequests("")
 
@@ -136,7 +136,7 @@ func TestRangeDoesNotWaitForTheWholeLayer(t *testing.T) {
 	tier.Full(t)
 
 	withColdImage(t, 3, func(t *testing.T, s *site, _ harness.Image) {
-		path, want := largestLayer(s.push("app", 9*mib))
+		path, want := largestBlob(s.push("app", 9*mib))
 		s.moveBlobsToBucket()
 
 		s.s3.Intercept("GET .*/blobs/", func(w http.ResponseWriter, r *http.Request) {
@@ -163,7 +163,7 @@ func TestOnlyLargeDownloadsAreRedirectedToTheBucket(t *testing.T) {
 		s.moveBlobsToBucket()
 
 		isRedirected := func(method string, img harness.Image, header ...string) bool {
-			path, _ := largestLayer(img)
+			path, _ := largestBlob(img)
 			response, _, err := s.Nodes[0].Do(method, path, nil, header...)
 			s.Must(err)
 			return response.StatusCode == http.StatusTemporaryRedirect || response.Request.URL.Host == fakes3.Address

@@ -34,7 +34,7 @@ type coldLayer struct {
 // withColdLayer runs a test on a cluster with a layer of the given size that is stored only in the bucket.
 func withColdLayer(t *testing.T, nodes, size int, test func(*testing.T, coldLayer)) {
 	withColdImage(t, nodes, func(t *testing.T, s *site, small harness.Image) {
-		path, content := largestLayer(s.push("app", size))
+		path, content := largestBlob(s.push("app", size))
 		s.moveBlobsToBucket()
 		s.s3.TakeRequests("")
 		test(t, coldLayer{s, small, path, content})

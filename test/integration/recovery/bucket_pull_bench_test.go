@@ -14,7 +14,7 @@ func BenchmarkBucketPull(b *testing.B) {
 	const size = 32 * mib
 
 	s := newSite(b, 1, fakes3.New(b))
-	path, _ := largestLayer(s.push("app", size))
+	path, _ := largestBlob(s.push("app", size))
 	call(s, client.SetBucket, settings)
 	s.moveBlobsToBucket()
 

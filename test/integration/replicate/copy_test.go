@@ -31,7 +31,7 @@ import (
 func TestImagesArriveWithPlatformsAndAttachments(t *testing.T) {
 	for _, hasReferrersAPI := range []bool{false, true} {
 		t.Run(fmt.Sprint("referrers API=", hasReferrersAPI), func(t *testing.T) {
-			withSite(t, func(s *site) {
+			withSite(t, func(s *exportSite) {
 				if hasReferrersAPI {
 					s.usePier()
 				}
@@ -48,7 +48,7 @@ func TestImagesArriveWithPlatformsAndAttachments(t *testing.T) {
 				otherSBOM := s.push(newSBOM(other))
 				otherSignature := s.push(imageOf(other.Repo, key.SignWithTag(other.Digest)))
 
-				result := s.copy(selecting("team/**:v*"))
+				result := s.copy(following("team/**:v*"))
 				if result.Added != 3 || result.Referrers != 3 {
 					s.T.Errorf("the copy added %d tags and %d referrers, want 3 of each", result.Added, result.Referrers)
 				}
@@ -68,13 +68,13 @@ func TestImagesArriveWithPlatformsAndAttachments(t *testing.T) {
 }
 
 func TestRunWithoutChangesAsksOnceForEachManifest(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newSBOM(s.push(newImage("app", "1"))))
 		s.push(newImage("app", "2"))
-		s.copy(selecting("app"))
+		s.copy(following("app"))
 		s.to.takeRequests()
 
-		result := s.copy(selecting("app"))
+		result := s.copy(following("app"))
 		requests := s.to.takeRequests()
 
 		if result.Unchanged != 2 || len(writesIn(requests)) > 0 || len(beginningWith(requests, "HEAD")) != 3 {
@@ -85,7 +85,7 @@ func TestRunWithoutChangesAsksOnceForEachManifest(t *testing.T) {
 }
 
 func TestTagsArriveOldestFirstAndAfterTheirContent(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		tags := []string{"m", "z", "a", "k"}
 		images := map[string]harness.Image{}
 		for _, tag := range tags {
@@ -108,7 +108,7 @@ func TestTagsArriveOldestFirstAndAfterTheirContent(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 
-		s.copy(selecting("app"))
+		s.copy(following("app"))
 		if !slices.Equal(arrived, tags) {
 			s.T.Errorf("the tags arrived in the order %q, want %q", arrived, tags)
 		}
@@ -116,7 +116,7 @@ func TestTagsArriveOldestFirstAndAfterTheirContent(t *testing.T) {
 }
 
 func TestDryRunListsTheTagsThatACopyOverwrites(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		ours := s.push(newImage("team/app", "1"))
 		s.push(newSBOM(ours))
 		s.push(newImage("team/app", "2"))
@@ -126,7 +126,7 @@ func TestDryRunListsTheTagsThatACopyOverwrites(t *testing.T) {
 		s.Must(s.to.client.Push(theirs))
 		s.Must(s.to.client.Push(unrelated))
 
-		o := selecting("team/**")
+		o := following("team/**")
 		o.As = "acme"
 		o.DryRun = true
 		forecast := s.copy(o)
@@ -152,7 +152,7 @@ func TestDryRunListsTheTagsThatACopyOverwrites(t *testing.T) {
 }
 
 func TestEachTagIsCopiedInItsCurrentState(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newImage("app", "moved"))
 		deleted := s.push(newImage("app", "deleted"))
 		newer := newImage("app", "moved")
@@ -171,7 +171,7 @@ func TestEachTagIsCopiedInItsCurrentState(t *testing.T) {
 			next.ServeHTTP(w, r)
 		}, "HEAD"))
 
-		s.copy(selecting("app"))
+		s.copy(following("app"))
 		s.wantImages(newer)
 		s.wantAbsent(deleted)
 	})
@@ -190,7 +190,7 @@ func TestRepositoryThatTheDestinationRefusesStopsNoOther(t *testing.T) {
 			upstream.Status(201, "Docker-Content-Digest", newImage("", "").Digest.String()), "PUT /v2/a/manifests"),
 	}
 
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newImage("a", "1"))
 
 		for reason, fault := range faults {
@@ -198,14 +198,14 @@ func TestRepositoryThatTheDestinationRefusesStopsNoOther(t *testing.T) {
 			s.to.fail(fault)
 
 			other := s.push(newImage("b", "1"))
-			s.copy(selecting("**"), "a:1 "+reason)
+			s.copy(following("**"), "a:1 "+reason)
 			s.wantImages(other)
 		}
 	})
 }
 
 func TestOutageOfTheDestinationEndsACopy(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newImage("app", "1"))
 
 		for reason, fault := range map[string]upstream.Fault{
@@ -214,7 +214,7 @@ func TestOutageOfTheDestinationEndsACopy(t *testing.T) {
 			"asks for a pause until":        upstream.Only(upstream.Status(429, "Retry-After", "3600"), "/app/"),
 		} {
 			s.to.fail(fault)
-			if _, err := s.tryCopy(selecting("app")); err == nil || !strings.Contains(err.Error(), reason) {
+			if _, err := s.tryCopy(following("app")); err == nil || !strings.Contains(err.Error(), reason) {
 				s.T.Errorf("the copy returned %v, want an error with %q", err, reason)
 			}
 		}
@@ -222,7 +222,7 @@ func TestOutageOfTheDestinationEndsACopy(t *testing.T) {
 }
 
 func TestAllRequestsPauseWhenTheDestinationAsks(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		var images []harness.Image
 		for i := range 12 {
 			images = append(images, s.push(newImage(fmt.Sprint("app", i%3), fmt.Sprint(i))))
@@ -247,14 +247,14 @@ func TestAllRequestsPauseWhenTheDestinationAsks(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 
-		s.copy(selecting("**"))
+		s.copy(following("**"))
 		s.wantImages(images...)
 	})
 }
 
 func TestSlowUploadOutlastsTheTimeoutWhileItProgresses(t *testing.T) {
 	tier.Full(t)
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		img := s.push(harness.NewImage("app", "1", 8<<20))
 
 		s.to.fail(upstream.Only(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -262,14 +262,14 @@ func TestSlowUploadOutlastsTheTimeoutWhileItProgresses(t *testing.T) {
 			next.ServeHTTP(w, r)
 		}, "PUT", "/blobs/"))
 
-		s.copy(selecting("app"))
+		s.copy(following("app"))
 		s.wantImages(img)
 	})
 }
 
 // slowReader delivers 20 KiB per second, so that 8 MiB take longer than any timeout.
 type slowReader struct {
-	site *site
+	site *exportSite
 	from io.Reader
 }
 
@@ -280,13 +280,13 @@ func (r *slowReader) Read(p []byte) (int, error) {
 }
 
 func TestSharedLayerIsSentOnce(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.usePier()
 
 		img := s.push(harness.NewImage("a", "1", 10_000))
 		copied := s.push(inRepo(img, "b"))
 
-		if result := s.copy(selecting("**")); result.Blobs != int64(len(img.Blobs)) {
+		if result := s.copy(following("**")); result.Blobs != int64(len(img.Blobs)) {
 			s.T.Errorf("the copy sent %d blobs, want %d", result.Blobs, len(img.Blobs))
 		}
 		s.wantImages(img, copied)
@@ -294,13 +294,13 @@ func TestSharedLayerIsSentOnce(t *testing.T) {
 }
 
 func TestRefusedMountContinuesAsAnUpload(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		img := s.push(newImage("a", "1"))
 		copied := s.push(inRepo(img, "b"))
 
 		// The registry has one store for the blobs of all repositories, and responds to a mount with a new upload.
 		s.to.fail(upstream.Only(upstream.Status(404), "HEAD", "/blobs/"))
-		s.copy(selecting("**"))
+		s.copy(following("**"))
 		s.wantImages(img, copied)
 
 		requests := s.to.takeRequests()
@@ -312,13 +312,13 @@ func TestRefusedMountContinuesAsAnUpload(t *testing.T) {
 }
 
 func TestFallbackTagIsRepairedAndKeepsOtherEntries(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		img := s.push(newImage("app", "1"))
 		ours := s.push(newSBOM(img))
 
 		// The first run ends between the referrer and its entry.
 		s.to.fail(upstream.Only(upstream.Status(500), "PUT", fallbackTag(img)))
-		s.copy(selecting("app"), "app@"+img.Digest.String()+" referrers at the destination")
+		s.copy(following("app"), "app@"+img.Digest.String()+" referrers at the destination")
 		s.to.fail(nil)
 
 		theirs := harness.NewReport(img)
@@ -327,7 +327,7 @@ func TestFallbackTagIsRepairedAndKeepsOtherEntries(t *testing.T) {
 		s.Must(s.to.client.Push(gone))
 		s.Must(s.to.client.PutManifest("app", fallbackTag(img), v1.MediaTypeImageIndex, listOf(theirs, gone)))
 
-		s.copy(selecting("app"))
+		s.copy(following("app"))
 		s.wantReferrers(img, ours, theirs, gone)
 
 		// Distribution refuses an index that lists a deleted manifest.
@@ -344,7 +344,7 @@ func TestFallbackTagIsRepairedAndKeepsOtherEntries(t *testing.T) {
 		}, "PUT", fallbackTag(img)))
 
 		later := s.push(harness.NewReport(img))
-		s.copy(selecting("app"))
+		s.copy(following("app"))
 		s.wantReferrers(img, ours, theirs, later)
 	})
 }
@@ -359,7 +359,7 @@ func listOf(referrers ...harness.Image) []byte {
 
 // An import from Distribution brings its fallback tags along, which then lack the later referrers.
 func TestFallbackTagOfTheSourceIsMerged(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		img := s.push(newImage("app", "1"))
 		listed := s.push(newSBOM(img))
 		s.Must(s.source.PutManifest("app", fallbackTag(img), v1.MediaTypeImageIndex, listOf(listed)))
@@ -370,12 +370,12 @@ func TestFallbackTagOfTheSourceIsMerged(t *testing.T) {
 		signature := s.push(newSBOM(elsewhere))
 		s.Must(s.source.PutManifest("app", fallbackTag(elsewhere), v1.MediaTypeImageIndex, listOf(signature)))
 
-		s.copy(selecting("app"))
+		s.copy(following("app"))
 		s.wantReferrers(img, listed, later)
 		s.wantReferrers(elsewhere, signature)
 
 		s.to.takeRequests()
-		s.copy(selecting("app"))
+		s.copy(following("app"))
 		if writes := writesIn(s.to.takeRequests()); len(writes) > 0 {
 			s.T.Errorf("the second run sent %q, want no writes", writes)
 		}
@@ -383,7 +383,7 @@ func TestFallbackTagOfTheSourceIsMerged(t *testing.T) {
 }
 
 func TestImagesThatAreTaggedWithADigestArriveUnchanged(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		own := newImage("app", "")
 		images := []harness.Image{
 			s.push(withTag(own, fallbackTag(own))),
@@ -391,13 +391,13 @@ func TestImagesThatAreTaggedWithADigestArriveUnchanged(t *testing.T) {
 			s.push(harness.NewMultiPlatformImage("app", fallbackTag(newImage("", "")), 100)),
 		}
 
-		s.copy(selecting("app"))
+		s.copy(following("app"))
 		s.wantImages(images...)
 	})
 }
 
 func TestAttachmentTagsStayBehindWithTheirImage(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		key := cosign.NewKey()
 
 		replaced := s.push(newImage("app", "1"))
@@ -405,19 +405,19 @@ func TestAttachmentTagsStayBehindWithTheirImage(t *testing.T) {
 		s.push(newImage("app", "1"))
 		apart := s.push(imageOf("signatures", key.SignWithTag(replaced.Digest)))
 
-		s.copy(selecting("**"))
+		s.copy(following("**"))
 		s.wantImages(apart)
 		s.wantAbsent(withTag(replaced, replaced.Digest.String()), oldSignature)
 	})
 }
 
 func TestPatternThatMatchesNothingIsNamed(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.useRobots("pull:team/**")
 		s.push(newImage("team/app", "1"))
 		s.push(newImage("other/app", "1"))
 
-		patterns := selecting("team/**", "taem/**", "other/app", "team/typo")
+		patterns := following("team/**", "taem/**", "other/app", "team/typo")
 		result := s.copy(patterns, "other/app no pull permission", "team/typo lacks this repository")
 		if len(result.Notes) != 1 || result.Notes[0].Image != "taem/**" {
 			s.T.Errorf("the notes are %v, want one about the mistyped pattern", result.Notes)
@@ -426,32 +426,32 @@ func TestPatternThatMatchesNothingIsNamed(t *testing.T) {
 }
 
 func TestImageUnderTheFallbackTagIsNotOverwritten(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		img := s.push(newImage("app", "1"))
 		s.push(newSBOM(img))
 
 		squatter := newImage("app", fallbackTag(img))
 		s.Must(s.to.client.Push(squatter))
 
-		s.copy(selecting("app"), "app@"+img.Digest.String()+" isn't a list of referrers")
+		s.copy(following("app"), "app@"+img.Digest.String()+" isn't a list of referrers")
 		s.wantImages(img, squatter)
 	})
 }
 
 func TestDestinationCannotAskForAttachmentsOfOtherImages(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newImage("app", "v1"))
 		secret := s.push(newImage("app", "dev"))
 		signature := s.push(imageOf("app", cosign.NewKey().SignWithTag(secret.Digest)))
 		s.Must(s.to.client.Push(secret))
 
-		s.copy(selecting("app:v*"))
+		s.copy(following("app:v*"))
 		s.wantAbsent(signature)
 	})
 }
 
 func TestPushPermissionSufficesAtAPierThatRequiresSignatures(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		x := s.usePier()
 		s.to.user = "hq"
 		s.to.password = addRobot(s.Cluster, x, "hq", "push:team/**")
@@ -465,7 +465,7 @@ func TestPushPermissionSufficesAtAPierThatRequiresSignatures(t *testing.T) {
 		s.push(newImage("team/app", "v2"))
 		s.push(newImage("other/app", "v1"))
 
-		s.copy(selecting("**"), "other/app:v1 403", "team/app:v2 signed by release")
+		s.copy(following("**"), "other/app:v1 403", "team/app:v2 signed by release")
 		s.wantImages(signed, signature)
 	})
 }
@@ -480,7 +480,7 @@ func requireSignatures(c *harness.Cluster, x *harness.Node, key cosign.Key, sign
 
 // Harbor responds with 412 for an unsigned image, so the signature could never arrive if that ended the attempt.
 func TestHiddenTagIsPushedWithANote(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		img := s.push(newImage("app", "1"))
 		s.to.fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			if r.Method != http.MethodPut && strings.Contains(r.URL.Path, "/manifests/") {
@@ -490,7 +490,7 @@ func TestHiddenTagIsPushedWithANote(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 
-		result := s.copy(selecting("app"))
+		result := s.copy(following("app"))
 		s.wantImages(img)
 		if len(result.Notes) != 1 || !strings.Contains(result.Notes[0].Text, "may overwrite") {
 			s.T.Errorf("the notes are %v, want one about overwriting", result.Notes)
@@ -500,13 +500,13 @@ func TestHiddenTagIsPushedWithANote(t *testing.T) {
 
 // Otherwise the hourly comparison would keep --keep-used from ever deleting a tag on either side.
 func TestReplicationCountsAsNoPullAndKeepsPushTimes(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		x := s.usePier()
 		s.push(harness.NewMultiPlatformImage("app", "1", 100))
 		s.pass(time.Minute)
 
-		s.copy(selecting("app"))
-		s.copy(selecting("app"))
+		s.copy(following("app"))
+		s.copy(following("app"))
 
 		source := onlyTag(s.Cluster, s.Nodes[0], "app")
 		copied := onlyTag(s.Cluster, x, "app")
@@ -527,7 +527,7 @@ func onlyTag(c *harness.Cluster, x *harness.Node, repo string) client.Tag {
 }
 
 func TestMirroredImageArrivesWholeAndCountsAsNoPull(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		hub := &upstream.Registry{}
 		img := harness.NewMultiPlatformImage("app", "1", 100)
 		for _, platform := range img.Platforms {
@@ -547,7 +547,7 @@ func TestMirroredImageArrivesWholeAndCountsAsNoPull(t *testing.T) {
 		pulled := onlyTag(s.Cluster, s.Nodes[0], "hub/app").Pulled
 		s.pass(15 * time.Minute)
 
-		s.copy(selecting("hub/**"))
+		s.copy(following("hub/**"))
 		s.wantImages(inRepo(img, "hub/app"))
 		s.wantAbsent(inRepo(uncached, "hub/app"))
 
@@ -568,7 +568,7 @@ func TestNodeWithoutAQuorumMovesNoTagBack(t *testing.T) {
 		s.Must(s.Nodes[1].PushPatiently(newer))
 		s.Must(s.to.client.Push(newer))
 
-		result, err := s.tryCopy(selecting("app"))
+		result, err := s.tryCopy(following("app"))
 		if !errors.Is(err, model.ErrNoQuorum) {
 			t.Errorf("the copy returned %+v and %v, want an error about the quorum", result, err)
 		}
@@ -578,20 +578,20 @@ func TestNodeWithoutAQuorumMovesNoTagBack(t *testing.T) {
 }
 
 func TestSelectionThatMatchesNothingFails(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newImage("app", "1"))
 
-		if _, err := s.tryCopy(selecting("app:v*")); !transfer.SourceLacks(err) {
+		if _, err := s.tryCopy(following("app:v*")); !transfer.SourceLacks(err) {
 			s.T.Errorf("the copy returned %v, want an error that says that nothing matches", err)
 		}
 	})
 }
 
 func TestCopyRepairsALayerThatAnotherPierHasLost(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		x := s.usePier()
 		img := s.push(harness.NewMultiPlatformImage("team/app", "v1", 100))
-		s.copy(selecting("**"))
+		s.copy(following("**"))
 
 		loseLayer := func() {
 			s.Quiesce()
@@ -599,13 +599,13 @@ func TestCopyRepairsALayerThatAnotherPierHasLost(t *testing.T) {
 		}
 
 		loseLayer()
-		s.copy(selecting("**"))
+		s.copy(following("**"))
 		s.wantImages(img)
 
 		// The broken image must not keep its tag from moving either.
 		loseLayer()
 		next := s.push(newImage("team/app", "v1"))
-		s.copy(selecting("**"))
+		s.copy(following("**"))
 		s.wantImages(next)
 
 		s.Must(x.Push(withTag(img, "old")))

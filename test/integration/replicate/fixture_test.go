@@ -27,8 +27,8 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m) }
 
-// site is a source cluster with a destination.
-type site struct {
+// exportSite is a source cluster with a destination.
+type exportSite struct {
 	*harness.Cluster
 	// source pushes to the cluster, and api is the client with which the replication reads.
 	source *harness.Client
@@ -38,12 +38,12 @@ type site struct {
 }
 
 // withSite runs a test in a bubble, with a single node and a destination that has no referrers API.
-func withSite(t *testing.T, test func(s *site)) {
+func withSite(t *testing.T, test func(s *exportSite)) {
 	bubble.Test(t, func(t *testing.T) { test(newSite(harness.Start(t, 1))) })
 }
 
-func newSite(c *harness.Cluster) *site {
-	s := &site{Cluster: c, source: c.Nodes[0].Client, api: c.Nodes[0].Control()}
+func newSite(c *harness.Cluster) *exportSite {
+	s := &exportSite{Cluster: c, source: c.Nodes[0].Client, api: c.Nodes[0].Control()}
 
 	s.to = &destination{registry: upstream.NewWritable()}
 	s.to.url = s.serve(s.to)
@@ -52,13 +52,13 @@ func newSite(c *harness.Cluster) *site {
 }
 
 // usePier makes a new Pier the destination, and returns its node.
-func (s *site) usePier() *harness.Node {
+func (s *exportSite) usePier() *harness.Node {
 	x := harness.StartWith(s.T, 1, harness.Options{Net: s.Net}).Nodes[0]
 	s.to = &destination{url: x.URL(), client: x.Client}
 	return x
 }
 
-func (s *site) serve(h http.Handler) string {
+func (s *exportSite) serve(h http.Handler) string {
 	listener, err := s.Net.Of("elsewhere").Listen(s.Net.Address())
 	s.Must(err)
 
@@ -68,7 +68,7 @@ func (s *site) serve(h http.Handler) string {
 	return "http://" + listener.Addr().String()
 }
 
-func (s *site) clientOf(url string) *harness.Client {
+func (s *exportSite) clientOf(url string) *harness.Client {
 	c := *s.Nodes[0].Client
 	c.Name = "the destination"
 	c.BaseURL = func() string { return url }
@@ -139,7 +139,7 @@ func refuse(status int, code, message string) upstream.Fault {
 func hangUp(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) }
 
 // push pushes an image or an attachment to the source, and returns it.
-func (s *site) push(img harness.Image) harness.Image {
+func (s *exportSite) push(img harness.Image) harness.Image {
 	s.T.Helper()
 	s.Must(s.source.Push(img))
 	return img
@@ -201,7 +201,7 @@ func addRobot(c *harness.Cluster, x *harness.Node, name string, grants ...string
 }
 
 // useRobots lets the replication read with the given grants, and gives s.source the permission to push.
-func (s *site) useRobots(grants ...string) {
+func (s *exportSite) useRobots(grants ...string) {
 	x := s.Nodes[0]
 	s.source = x.As(ociclient.Basic("ci", addRobot(s.Cluster, x, "ci", "push:**")))
 
@@ -209,17 +209,17 @@ func (s *site) useRobots(grants ...string) {
 	s.api = client.New(client.Options{Server: x.URL(), Login: s.login, Dial: s.DialContext})
 }
 
-func (s *site) connect(ctx context.Context) (*remote.Client, error) {
+func (s *exportSite) connect(ctx context.Context) (*remote.Client, error) {
 	o := transfer.OpenOptions{User: s.to.user, Password: s.to.password, Dial: s.DialContext}
 	return transfer.Connect(ctx, s.to.url, o)
 }
 
-func selecting(patterns ...string) transfer.ReplicateOptions {
+func following(patterns ...string) transfer.ReplicateOptions {
 	return transfer.ReplicateOptions{Selection: transfer.Selection{Patterns: patterns}}
 }
 
 // tryCopy does the work of `pier export URL`.
-func (s *site) tryCopy(o transfer.ReplicateOptions) (transfer.Result, error) {
+func (s *exportSite) tryCopy(o transfer.ReplicateOptions) (transfer.Result, error) {
 	to, err := s.connect(s.T.Context())
 	if err != nil {
 		return transfer.Result{}, err
@@ -230,7 +230,7 @@ func (s *site) tryCopy(o transfer.ReplicateOptions) (transfer.Result, error) {
 }
 
 // copy is like tryCopy, and checks which images fail. Each failure is written as "IMAGE part of the reason".
-func (s *site) copy(o transfer.ReplicateOptions, failures ...string) transfer.Result {
+func (s *exportSite) copy(o transfer.ReplicateOptions, failures ...string) transfer.Result {
 	s.T.Helper()
 
 	result, err := s.tryCopy(o)
@@ -248,7 +248,7 @@ func (s *site) copy(o transfer.ReplicateOptions, failures ...string) transfer.Re
 
 // job is a running `pier export URL --follow`.
 type job struct {
-	site *site
+	site *exportSite
 	stop func() error
 
 	mu       sync.Mutex
@@ -257,9 +257,11 @@ type job struct {
 }
 
 // follow starts a job that compares all images only at its start, so that everything else depends on the events.
-func (s *site) follow(patterns ...string) *job { return s.followEvery(1000*time.Hour, patterns...) }
+func (s *exportSite) follow(patterns ...string) *job {
+	return s.followEvery(1000*time.Hour, patterns...)
+}
 
-func (s *site) followEvery(every time.Duration, patterns ...string) *job {
+func (s *exportSite) followEvery(every time.Duration, patterns ...string) *job {
 	j := &job{site: s}
 
 	o := replicate.Options{
@@ -327,10 +329,10 @@ func (j *job) hasNamed(image, reason string) bool {
 }
 
 // pass lets time pass on the fake clock.
-func (s *site) pass(d time.Duration) { <-time.After(d) }
+func (s *exportSite) pass(d time.Duration) { <-time.After(d) }
 
 // wantImages checks that the destination serves images with their tags and all their parts.
-func (s *site) wantImages(images ...harness.Image) {
+func (s *exportSite) wantImages(images ...harness.Image) {
 	s.T.Helper()
 	for _, img := range images {
 		if err := s.to.client.Pull(img); err != nil {
@@ -340,7 +342,7 @@ func (s *site) wantImages(images ...harness.Image) {
 }
 
 // wantAbsent checks that the destination has neither the tags nor the manifests of images.
-func (s *site) wantAbsent(images ...harness.Image) {
+func (s *exportSite) wantAbsent(images ...harness.Image) {
 	s.T.Helper()
 	for _, img := range images {
 		for _, reference := range []string{img.Tag, img.Digest.String()} {
@@ -353,7 +355,7 @@ func (s *site) wantAbsent(images ...harness.Image) {
 }
 
 // wantReferrers checks that a client finds exactly the given referrers at the destination, and can pull them.
-func (s *site) wantReferrers(subject harness.Image, referrers ...harness.Image) {
+func (s *exportSite) wantReferrers(subject harness.Image, referrers ...harness.Image) {
 	s.T.Helper()
 	s.wantImages(referrers...)
 
@@ -373,7 +375,7 @@ func (s *site) wantReferrers(subject harness.Image, referrers ...harness.Image) 
 }
 
 // referrersOf asks the destination as a client does: first its referrers API, and then the fallback tag.
-func (s *site) referrersOf(subject harness.Image) []v1.Descriptor {
+func (s *exportSite) referrersOf(subject harness.Image) []v1.Descriptor {
 	s.T.Helper()
 	prefix := "/v2/" + subject.Repo
 
@@ -395,7 +397,7 @@ func (s *site) referrersOf(subject harness.Image) []v1.Descriptor {
 func fallbackTag(subject harness.Image) string { return "sha256-" + subject.Digest.Encoded() }
 
 // isolate cuts a node off from the other nodes, but not from clients.
-func (s *site) isolate(x *harness.Node) {
+func (s *exportSite) isolate(x *harness.Node) {
 	for _, other := range s.Others(x) {
 		s.Net.Cut(x.Name, other.Name)
 	}

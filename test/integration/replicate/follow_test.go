@@ -25,7 +25,7 @@ import (
 )
 
 func TestLateAttachmentsPassATagFilter(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.useRobots("pull:team/**")
 		key := cosign.NewKey()
 		index := s.push(harness.NewMultiPlatformImage("team/app", "v1", 100))
@@ -58,7 +58,7 @@ func TestLateAttachmentsPassATagFilter(t *testing.T) {
 }
 
 func TestPushCostsRequestsForItsOwnImageOnly(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		key := cosign.NewKey()
 
 		var others []string
@@ -93,7 +93,7 @@ func TestPushCostsRequestsForItsOwnImageOnly(t *testing.T) {
 }
 
 func TestAttachmentOfAPlatformArrivesAlthoughOneOfItsTagsMoves(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		index := s.push(harness.NewMultiPlatformImage("app", "v1", 100))
 		s.push(withTag(index, "v2"))
 		j := s.follow("app:v*")
@@ -112,7 +112,7 @@ func TestAttachmentOfAPlatformArrivesAlthoughOneOfItsTagsMoves(t *testing.T) {
 
 // The attestation of a build can contain its secrets, and a rebuild shares its platforms with the release.
 func TestAttestationOfAnotherBuildStaysBehind(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		platform := newImage("app", "")
 		release, released := harness.NewAttestedImage("v1", true, platform)
 		s.push(release)
@@ -132,7 +132,7 @@ func TestAttestationOfAnotherBuildStaysBehind(t *testing.T) {
 
 // A job that replays its events gets stuck on the content that they name.
 func TestOutageHealsAlthoughItsEventsNameLostContent(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		ctx := s.T.Context()
 		scanner := s.Nodes[0].As(ociclient.Basic("scanner", addRobot(s.Cluster, s.Nodes[0], "scanner", "scan:**")))
 		s.useRobots("pull:**")
@@ -169,7 +169,7 @@ func reportOf(img harness.Image, finding string) harness.Image {
 }
 
 func TestAttachmentsArriveHoweverTheirImageIsReached(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		key := cosign.NewKey()
 
 		pinned := harness.NewMultiPlatformImage("pinned", "", 100)
@@ -210,7 +210,7 @@ func TestAttachmentsArriveHoweverTheirImageIsReached(t *testing.T) {
 
 func TestAttachmentArrivesForAnImageWithTooManyTagsToList(t *testing.T) {
 	tier.Full(t)
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		img := s.push(newImage("app", "v1"))
 		for batch := range 10 {
 			request := client.SetTagsRequest{Repository: "app", Digest: img.Digest.String()}
@@ -230,7 +230,7 @@ func TestAttachmentArrivesForAnImageWithTooManyTagsToList(t *testing.T) {
 }
 
 func TestJobThatMayPullNothingIsNotCurrent(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.useRobots("pull:team/**")
 		s.push(newImage("team/app", "1"))
 
@@ -250,7 +250,7 @@ func TestJobThatMayPullNothingIsNotCurrent(t *testing.T) {
 
 func TestDownloadThatStallsIsRepeated(t *testing.T) {
 	tier.Full(t)
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		img := s.push(newImage("app", "1"))
 
 		var hasStalled atomic.Bool
@@ -274,7 +274,7 @@ func TestDownloadThatStallsIsRepeated(t *testing.T) {
 }
 
 func TestUnavailableRepositoryDelaysNoOther(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.to.fail(upstream.Only(upstream.Status(503), "/v2/busy/"))
 		s.push(newImage("busy", "1"))
 		s.follow("**")
@@ -287,7 +287,7 @@ func TestUnavailableRepositoryDelaysNoOther(t *testing.T) {
 }
 
 func TestJobReplacesATokenThatTheSourceRefuses(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.useRobots("pull:**")
 		s.push(newImage("base", "1"))
 
@@ -311,7 +311,7 @@ func TestJobReplacesATokenThatTheSourceRefuses(t *testing.T) {
 }
 
 func TestFailedImageIsNamedAndRetriedWhileOthersArrive(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newImage("base", "1"))
 		j := s.follow("**")
 		j.catchUp()
@@ -347,7 +347,7 @@ func TestFailedImageIsNamedAndRetriedWhileOthersArrive(t *testing.T) {
 }
 
 func TestHungUploadDelaysNoOtherRepository(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newImage("base", "1"))
 		j := s.follow("**")
 		j.catchUp()
@@ -371,7 +371,7 @@ func TestHungUploadDelaysNoOtherRepository(t *testing.T) {
 }
 
 func TestJobStartsWhileBothSidesAreDown(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		x := s.usePier()
 		img := s.push(newImage("app", "1"))
 		x.Stop()
@@ -408,7 +408,7 @@ func TestJobOnACutOffNodeIsNotCurrent(t *testing.T) {
 }
 
 // interceptSource lets a fault handle the job's requests to the source.
-func (s *site) interceptSource(fault upstream.Fault) {
+func (s *exportSite) interceptSource(fault upstream.Fault) {
 	target, err := url.Parse(s.Nodes[0].URL())
 	s.Must(err)
 
@@ -423,7 +423,7 @@ func (s *site) interceptSource(fault upstream.Fault) {
 }
 
 func TestLostEventIsMadeUpForByTheNextComparison(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newImage("base", "1"))
 		s.interceptSource(upstream.Only(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 			fmt.Fprint(w, `{"events":[],"next":"1"}`)
@@ -440,7 +440,7 @@ func TestLostEventIsMadeUpForByTheNextComparison(t *testing.T) {
 }
 
 func TestGapInTheEventsCausesAComparison(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.push(newImage("base", "1"))
 		var hasGap atomic.Bool
 		s.interceptSource(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
@@ -466,7 +466,7 @@ func TestGapInTheEventsCausesAComparison(t *testing.T) {
 }
 
 func TestLateAttachmentArrivesFromANodeOfTheLastVersion(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.interceptSource(upstream.Only(upstream.Status(http.StatusNotFound), client.ListLeadingTags.Path))
 		index := s.push(harness.NewMultiPlatformImage("app", "v1", 100))
 
@@ -480,7 +480,7 @@ func TestLateAttachmentArrivesFromANodeOfTheLastVersion(t *testing.T) {
 }
 
 func TestUnsignedImageWaitsForItsSignature(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.useRobots("pull:team/**")
 		key := cosign.NewKey()
 		requireSignatures(s.Cluster, s.Nodes[0], key)
@@ -507,7 +507,7 @@ func TestUnsignedImageWaitsForItsSignature(t *testing.T) {
 }
 
 func TestRenamedAndRestoredRepositoriesArrive(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		ctx := s.T.Context()
 		s.push(newImage("prod/base", "1"))
 		draft := s.push(newImage("draft/app", "1"))
@@ -526,9 +526,9 @@ func TestRenamedAndRestoredRepositoriesArrive(t *testing.T) {
 }
 
 func TestOppositeJobsComeToRest(t *testing.T) {
-	withSite(t, func(there *site) {
+	withSite(t, func(there *exportSite) {
 		x := there.usePier()
-		back := &site{Cluster: there.Cluster, source: x.Client, api: x.Control()}
+		back := &exportSite{Cluster: there.Cluster, source: x.Client, api: x.Control()}
 		back.to = &destination{url: there.Nodes[0].URL(), client: there.source}
 		jobs := []*job{there.follow("**"), back.follow("**")}
 
@@ -543,13 +543,13 @@ func TestOppositeJobsComeToRest(t *testing.T) {
 		there.wantReferrers(ours, sbom)
 		back.wantImages(ours, theirs)
 
-		for _, s := range []*site{there, back} {
+		for _, s := range []*exportSite{there, back} {
 			page, err := client.ListEvents.Do(s.T.Context(), s.api, client.EventsRequest{})
 			if err != nil || len(page.Events) != 3 {
 				s.T.Errorf("a side has the events %+v, want one for each push (error: %v)", page.Events, err)
 			}
 
-			if result := s.copy(selecting("**")); result.Added+result.Moved+result.Referrers > 0 || result.Blobs > 0 {
+			if result := s.copy(following("**")); result.Added+result.Moved+result.Referrers > 0 || result.Blobs > 0 {
 				s.T.Errorf("another run did %+v, want nothing", result)
 			}
 		}
@@ -557,7 +557,7 @@ func TestOppositeJobsComeToRest(t *testing.T) {
 }
 
 func TestJobEndsWhenTheSourceRejectsItsCredentials(t *testing.T) {
-	withSite(t, func(s *site) {
+	withSite(t, func(s *exportSite) {
 		s.useRobots("pull:**")
 		s.push(newImage("base", "1"))
 		j := s.follow("**")

@@ -23,16 +23,16 @@ import (
 
 // migration copies the repository app from a registry to a site, either by import or by scheduled sync.
 type migration struct {
-	site
+	importSite
 	hub    upstream.Registry
 	url    string
 	bySync bool
 }
 
-func newMigration(s site) *migration {
+func newMigration(s importSite) *migration {
 	listener, err := s.Net.Of("hub").Listen(s.Net.Address())
 	s.Must(err)
-	m := &migration{site: s, url: "http://" + listener.Addr().String()}
+	m := &migration{importSite: s, url: "http://" + listener.Addr().String()}
 
 	server := &http.Server{Handler: &m.hub}
 	go func() { _ = server.Serve(listener) }()
@@ -48,7 +48,7 @@ func withImportAndSync(t *testing.T, test func(m *migration)) {
 
 	for _, way := range []string{"import", "sync"} {
 		t.Run(way, func(t *testing.T) {
-			inBubble(t, func(_ *testing.T, s site) {
+			inBubble(t, func(_ *testing.T, s importSite) {
 				m := newMigration(s)
 				m.bySync = way == "sync"
 				test(m)
@@ -120,7 +120,7 @@ func (m *migration) sync(tags string) (transfer.Result, error) {
 
 func TestSparseIndexNeedsAPolicy(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		absent, present := image(2019, layer()), image(2020, layer())
+		absent, present := imageOfYear(2019, layer()), imageOfYear(2020, layer())
 		m.publish("1", index(absent, present))
 		m.hub.Delete("app", absent.Digest.String())
 
@@ -137,11 +137,11 @@ func TestSparseIndexNeedsAPolicy(t *testing.T) {
 
 func TestNestingLimitCountsOnlyIndexes(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		leaf := image(2020, layer())
+		leaf := imageOfYear(2020, layer())
 		deep, referrer := leaf, leaf
 		for range inspect.MaxDepth {
 			deep = index(deep)
-			referrer = m.publish("", signature(referrer))
+			referrer = m.publish("", newSignature(referrer))
 		}
 
 		// The index that exceeds the nesting limit is copied first. Its failure must not affect the valid index inside it.
@@ -157,11 +157,11 @@ func TestNestingLimitCountsOnlyIndexes(t *testing.T) {
 
 func TestOnlyDeletedContentMayBeMissing(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		kept := m.publish("kept", image(2020, layer()))
-		m.publish("deleted", image(2020, layer()))
-		m.publish("dangling", image(2020, layer()))
-		deleted := m.publish("", signature(kept)).Digest.String()
-		dangling := m.publish("", signature(kept)).Digest.String()
+		kept := m.publish("kept", imageOfYear(2020, layer()))
+		m.publish("deleted", imageOfYear(2020, layer()))
+		m.publish("dangling", imageOfYear(2020, layer()))
+		deleted := m.publish("", newSignature(kept)).Digest.String()
+		dangling := m.publish("", newSignature(kept)).Digest.String()
 
 		m.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			_, reference, _ := strings.Cut(r.URL.Path, "/manifests/")
@@ -183,7 +183,7 @@ func TestOnlyDeletedContentMayBeMissing(t *testing.T) {
 
 func TestRefusedReferrerListsProduceOneNote(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		m.publish("1", index(image(2020), image(2021), image(2022), image(2023)))
+		m.publish("1", index(imageOfYear(2020), imageOfYear(2021), imageOfYear(2022), imageOfYear(2023)))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/referrers/"))
 
 		result, err := m.attempt("1")
@@ -196,11 +196,11 @@ func TestRefusedReferrerListsProduceOneNote(t *testing.T) {
 
 		// A refused referrers request must count as a failure if the referrers API works for other manifests, or if the
 		// fallback tag can't be read either.
-		refused := m.publish("2", index(image(2020)))
+		refused := m.publish("2", index(imageOfYear(2020)))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), "/referrers/"+refused.Digest.String()))
 		m.run("2", "app@"+refused.Digest.String()+" 403")
 
-		unknown := m.publish("3", image(2020))
+		unknown := m.publish("3", imageOfYear(2020))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), unknown.Digest.Encoded()))
 		m.run("3", "app@"+unknown.Digest.String()+" 403")
 	})
@@ -210,11 +210,11 @@ func TestOne404OfTheReferrersAPIAffectsOneImage(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
 		var signatures []object
 		for i := range 20 {
-			img := m.publish(fmt.Sprint("v", i+1), image(2020, layer()))
-			signatures = append(signatures, m.publish("", signature(img)))
+			img := m.publish(fmt.Sprint("v", i+1), imageOfYear(2020, layer()))
+			signatures = append(signatures, m.publish("", newSignature(img)))
 		}
 
-		unlucky := m.publish("v10.5", image(2020, layer()))
+		unlucky := m.publish("v10.5", imageOfYear(2020, layer()))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusNotFound), "/referrers/"+unlucky.Digest.String()))
 		m.run("*", "app@"+unlucky.Digest.String()+" 404")
 		if missing := m.countMissing(signatures); missing > 0 {
@@ -225,8 +225,8 @@ func TestOne404OfTheReferrersAPIAffectsOneImage(t *testing.T) {
 
 func TestTransferAsksTwiceForTheReferrersAPI(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		img := m.publish("1", index(image(2020), image(2021), image(2022)))
-		signed := m.publish("", signature(img))
+		img := m.publish("1", index(imageOfYear(2020), imageOfYear(2021), imageOfYear(2022)))
+		signed := m.publish("", newSignature(img))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusNotFound), "/referrers/"))
 
 		result, err := m.attempt("1")
@@ -261,7 +261,7 @@ func TestTransferAsksTwiceForTheReferrersAPI(t *testing.T) {
 }
 
 // countMissing returns how many of the manifests the repository app lacks.
-func (s site) countMissing(manifests []object) (missing int) {
+func (s importSite) countMissing(manifests []object) (missing int) {
 	for _, o := range manifests {
 		if _, err := s.Nodes[0].State().StatManifest("app", o.Digest); err != nil {
 			missing++
@@ -272,7 +272,7 @@ func (s site) countMissing(manifests []object) (missing int) {
 
 func TestImageArrivesIfItsReferrersCannotBeListed(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		img := m.publish("1", image(2020, layer()))
+		img := m.publish("1", imageOfYear(2020, layer()))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusInternalServerError), "/referrers/"))
 
 		m.run("*", "app@"+img.Digest.String()+" 500")
@@ -285,14 +285,14 @@ func TestImageArrivesIfItsReferrersCannotBeListed(t *testing.T) {
 
 func TestAttachmentTagsFollowTheImagesInTheDestination(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		earlier := m.publish("v1", image(2020, layer()))
+		earlier := m.publish("v1", imageOfYear(2020, layer()))
 		m.run("v1")
 
-		selected := m.publish("v2", image(2021, layer()))
-		unselected := m.publish("dev", image(2022, layer()))
-		sign := func(subject object) object { return m.publish(signatureTag(subject), image(1970, layer())) }
+		selected := m.publish("v2", imageOfYear(2021, layer()))
+		unselected := m.publish("dev", imageOfYear(2022, layer()))
+		sign := func(subject object) object { return m.publish(signatureTag(subject), imageOfYear(1970, layer())) }
 
-		sbom := m.publish("sha256-"+selected.Digest.Encoded()+".sbom", image(1970, layer()))
+		sbom := m.publish("sha256-"+selected.Digest.Encoded()+".sbom", imageOfYear(1970, layer()))
 		want := map[string]object{signatureTag(earlier): sign(earlier), signatureTag(sbom): sign(sbom)}
 		unwanted := sign(unselected)
 
@@ -308,8 +308,8 @@ func TestOnlyForeignLayersMayBeMissing(t *testing.T) {
 		hosted.URLs = []string{"https://vendor.example/1"}
 		elsewhere.URLs = []string{"https://vendor.example/2"}
 
-		m.publish("foreign", image(2020, hosted, elsewhere))
-		m.publish("broken", image(2020, lost))
+		m.publish("foreign", imageOfYear(2020, hosted, elsewhere))
+		m.publish("broken", imageOfYear(2020, lost))
 		m.hub.Delete("app", elsewhere.Digest.String())
 		m.hub.Delete("app", lost.Digest.String())
 
@@ -336,7 +336,7 @@ func TestIndexEntriesOfUnknownTypesAreCopied(t *testing.T) {
 
 func TestTemporaryErrorDoesNotFailLaterTags(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		shared := image(2020, layer())
+		shared := imageOfYear(2020, layer())
 		m.publish("early", index(shared))
 		m.publish("late", index(shared))
 
@@ -364,9 +364,9 @@ func TestTemporaryErrorDoesNotFailLaterTags(t *testing.T) {
 func TestOnlyForeignLayersMayBeRefused(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
 		refused := layer()
-		m.publish("ordinary", image(2020, refused))
+		m.publish("ordinary", imageOfYear(2020, refused))
 		refused.URLs = []string{"https://vendor.example/1"}
-		m.publish("foreign", image(2020, refused))
+		m.publish("foreign", imageOfYear(2020, refused))
 		m.hub.Fail(upstream.Only(upstream.Status(http.StatusForbidden), refused.Digest.String()))
 
 		m.run("*", "app:ordinary 403")
@@ -385,10 +385,10 @@ func TestSignedTagsArriveInOneRun(t *testing.T) {
 		m.Must(client.AddSigner.Run(ctx, control, client.Signer{Name: "release", Keys: []string{key.Public()}}))
 		m.Must(client.SetPolicy.Run(ctx, control, policy))
 
-		byTag := m.publish("v1", image(2020, layer()))
-		byReferrer := m.publish("v2", image(2020, layer()))
+		byTag := m.publish("v1", imageOfYear(2020, layer()))
+		byReferrer := m.publish("v2", imageOfYear(2020, layer()))
 		m.publish("v3", byReferrer)
-		m.publish("v4", image(2020, layer()))
+		m.publish("v4", imageOfYear(2020, layer()))
 		for _, a := range []cosign.Artifact{key.SignWithTag(byTag.Digest), key.Sign(byReferrer.Digest)} {
 			m.hub.Put("app", a.Tag, a.Body(), a.Blobs)
 		}

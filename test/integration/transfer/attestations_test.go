@@ -21,9 +21,9 @@ func attestation(platform object) object {
 
 func TestAttestationsOfOtherBuildsStayInTheRegistry(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		platform := image(2020, layer())
+		platform := imageOfYear(2020, layer())
 		release := m.publish("1", index(platform, attestation(platform)))
-		signed := m.publish("", signature(platform))
+		signed := m.publish("", newSignature(platform))
 
 		// Whether a registry sorts its referrers by digest or by age, the last of them isn't the one that is copied.
 		var other object
@@ -42,7 +42,7 @@ func TestAttestationsOfOtherBuildsStayInTheRegistry(t *testing.T) {
 
 func TestPlatformWithoutItsIndexKeepsItsAttestation(t *testing.T) {
 	withImportAndSync(t, func(m *migration) {
-		platform := m.publish("1", image(2020, layer()))
+		platform := m.publish("1", imageOfYear(2020, layer()))
 		provenance := m.publish("", attestation(platform))
 
 		m.run("*")
@@ -51,8 +51,8 @@ func TestPlatformWithoutItsIndexKeepsItsAttestation(t *testing.T) {
 }
 
 func TestAttestationsOfOtherBuildsStayOutOfFiles(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
-		platform := image(2020, layer())
+	inBubble(t, func(t *testing.T, s importSite) {
+		platform := imageOfYear(2020, layer())
 		own, other := attestation(platform), attestation(platform)
 		if own.Digest < other.Digest {
 			own, other = other, own // The other build's attestation is the platform's first referrer.

@@ -15,7 +15,7 @@ import (
 )
 
 // exportOnly exports the images that a pattern selects.
-func (s site) exportOnly(pattern string) (string, transfer.Result) {
+func (s importSite) exportOnly(pattern string) (string, transfer.Result) {
 	s.T.Helper()
 
 	file := filepath.Join(s.T.TempDir(), "bundle.tar")
@@ -36,8 +36,8 @@ func wantNoteOn(t testing.TB, result transfer.Result, image, text string) {
 }
 
 func TestTaggedPlatformTakesItsSignedIndexAlong(t *testing.T) {
-	inBubble(t, func(t *testing.T, home site) {
-		platform := image(2020, layer())
+	inBubble(t, func(t *testing.T, home importSite) {
+		platform := imageOfYear(2020, layer())
 		build, other := index(platform, attestation(platform)), index(platform, attestation(platform))
 		home.push("app", map[string]object{"build-1": build, "build-2": other, "v1": platform})
 
@@ -47,7 +47,7 @@ func TestTaggedPlatformTakesItsSignedIndexAlong(t *testing.T) {
 			Repo: "app", Tag: signed.Digest().String(), Manifest: signed.Body(), Digest: signed.Digest(), Blobs: signed.Blobs,
 		}))
 
-		away := site{harness.Start(t, 1)}
+		away := importSite{harness.Start(t, 1)}
 		operator := away.Nodes[0].Control()
 		away.Must(client.AddUser.Run(t.Context(), operator, client.UserRequest{Name: "root", Password: "root's password"}))
 		away.Must(client.AddSigner.Run(t.Context(), operator, client.Signer{Name: "release", Keys: []string{key.Public()}}))
@@ -77,10 +77,10 @@ func TestTaggedPlatformTakesItsSignedIndexAlong(t *testing.T) {
 }
 
 func TestExportNamesARepositoryThatHasOnlySignatures(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
-		app := image(2020, layer())
+	inBubble(t, func(t *testing.T, s importSite) {
+		app := imageOfYear(2020, layer())
 		s.push("team/app", map[string]object{"1": app})
-		s.push("team/signatures", map[string]object{"@signature": signature(app)})
+		s.push("team/signatures", map[string]object{"@signature": newSignature(app)})
 
 		_, result := s.exportOnly("team/**")
 		wantNoteOn(t, result, "team/signatures", "left out")

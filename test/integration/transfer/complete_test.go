@@ -29,7 +29,7 @@ func wantNote(t testing.TB, r transfer.Omissions, text string) {
 
 // wantKept checks that an untagged manifest is protected from garbage collection if want is true, and unprotected
 // otherwise.
-func (s site) wantKept(repo string, o object, want bool) {
+func (s importSite) wantKept(repo string, o object, want bool) {
 	s.T.Helper()
 	s.wantImages(repo, map[string]object{"@": o})
 
@@ -42,12 +42,12 @@ func (s site) wantKept(repo string, o object, want bool) {
 }
 
 func TestOverwrittenTagIsImportedWithoutANote(t *testing.T) {
-	old := image(2020)
-	files := tree{}.distribution("app", map[string]object{"1": image(2021), "@": old})
+	old := imageOfYear(2020)
+	files := tree{}.distribution("app", map[string]object{"1": imageOfYear(2021), "@": old})
 	files[top+"repositories/app/_manifests/tags/1/index/sha256/"+old.Digest.Encoded()+"/link"] = []byte(old.Digest)
 	dir := files.write(t)
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		result := s.runImport(dir, transfer.Options{})
 		if len(result.Notes) > 0 {
 			t.Errorf("the import's notes = %v, want none", result.Notes)
@@ -57,12 +57,12 @@ func TestOverwrittenTagIsImportedWithoutANote(t *testing.T) {
 }
 
 func TestUntaggedImagesAreImportedAndKept(t *testing.T) {
-	platform := image(2020, layer())
+	platform := imageOfYear(2020, layer())
 	pinned := index(platform)
-	images := map[string]object{"1": image(2021), "@1": pinned, "@2": platform, "@3": signature(pinned)}
+	images := map[string]object{"1": imageOfYear(2021), "@1": pinned, "@2": platform, "@3": newSignature(pinned)}
 	dir := tree{}.distribution("app", images).distribution("bare", map[string]object{"@": pinned}).write(t)
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		check := func(repo string) {
 			t.Helper()
 			s.wantKept(repo, pinned, true)
@@ -87,7 +87,7 @@ func TestUntaggedImagesAreImportedAndKept(t *testing.T) {
 		s.runImport(tree{}.layout("zot", images).write(t), transfer.Options{})
 		check("zot")
 
-		fromPier := &migration{site: s, url: s.Nodes[0].URL()}
+		fromPier := &migration{importSite: s, url: s.Nodes[0].URL()}
 		_, err := fromPier.importWith(selecting("factory/app", "app"))
 		s.Must(err)
 		check("factory/app")
@@ -109,10 +109,10 @@ func TestUntaggedImagesAreImportedAndKept(t *testing.T) {
 }
 
 func TestUntaggedRegistryImagesAreImportedIfNamedOrListed(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		m := newMigration(s)
-		m.publish("1", image(2020))
-		named, listed, absent := m.publish("", image(2021)), m.publish("", image(2022)), image(2023)
+		m.publish("1", imageOfYear(2020))
+		named, listed, absent := m.publish("", imageOfYear(2021)), m.publish("", imageOfYear(2022)), imageOfYear(2023)
 
 		o := selecting("", "app")
 		o.Digests = []string{"app:old@" + named.Digest.String(), "app@" + absent.Digest.String()}
@@ -138,7 +138,7 @@ func TestUntaggedRegistryImagesAreImportedIfNamedOrListed(t *testing.T) {
 }
 
 func TestIndexWithMissingPlatformsCanBeImportedAndExported(t *testing.T) {
-	present, absent, withoutLayer := image(2020, layer()), image(2020, layer()), image(2020, layer())
+	present, absent, withoutLayer := imageOfYear(2020, layer()), imageOfYear(2020, layer()), imageOfYear(2020, layer())
 	files := tree{"manifest.json": []byte("[]")}.layout("", map[string]object{
 		"factory/app:1": index(absent, present, withoutLayer), "factory/app:empty": index(absent),
 	})
@@ -146,7 +146,7 @@ func TestIndexWithMissingPlatformsCanBeImportedAndExported(t *testing.T) {
 	delete(files, "blobs/sha256/"+withoutLayer.parts[0].Digest.Encoded())
 	saved := writeFile(t, files.tar(t))
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		for _, dryRun := range []bool{true, false, false} {
 			result := s.runImport(saved, transfer.Options{DryRun: dryRun}, "factory/app:empty only its index")
 			wantNote(t, result.Omissions, absent.Digest.String())
@@ -166,8 +166,8 @@ func TestIndexWithMissingPlatformsCanBeImportedAndExported(t *testing.T) {
 }
 
 func TestBundleReusesLayersOnlyFromSelectedRepositories(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
-		dir, images := t.TempDir(), map[string]object{"1": image(2020, layer())}
+	inBubble(t, func(t *testing.T, s importSite) {
+		dir, images := t.TempDir(), map[string]object{"1": imageOfYear(2020, layer())}
 		s.push("factory/private", images)
 		monday, _ := s.runExport(dir, "monday.tar", "")
 		s.push("factory/public", images)
@@ -181,8 +181,8 @@ func TestBundleReusesLayersOnlyFromSelectedRepositories(t *testing.T) {
 }
 
 func TestBundleCrossesNamespacesOnlyWithPatterns(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
-		dir, private := t.TempDir(), image(2020, layer())
+	inBubble(t, func(t *testing.T, s importSite) {
+		dir, private := t.TempDir(), imageOfYear(2020, layer())
 		s.push("factory/a/app", map[string]object{"1": private})
 		monday, _ := s.runExport(dir, "monday.tar", "")
 
@@ -203,11 +203,11 @@ func TestBundleCrossesNamespacesOnlyWithPatterns(t *testing.T) {
 }
 
 func TestExportFetchesTheSignaturesOfACachedImage(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		m := newMigration(s)
-		img, other := m.publish("1", index(image(2020, layer()))), m.publish("2", image(2021))
-		signed, unwanted := m.publish(signatureTag(img), image(2022)), m.publish(signatureTag(other), image(2023))
-		referrer := m.publish("", signature(img))
+		img, other := m.publish("1", index(imageOfYear(2020, layer()))), m.publish("2", imageOfYear(2021))
+		signed, unwanted := m.publish(signatureTag(img), imageOfYear(2022)), m.publish(signatureTag(other), imageOfYear(2023))
+		referrer := m.publish("", newSignature(img))
 
 		u := mirror.NewUpstream(m.url)
 		u.As = "factory"
@@ -236,8 +236,8 @@ func TestExportFetchesTheSignaturesOfACachedImage(t *testing.T) {
 }
 
 func TestTagPreconditionIsEnforcedWithSHA512(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
-		current, next := image(2020), image(2021)
+	inBubble(t, func(t *testing.T, s importSite) {
+		current, next := imageOfYear(2020), imageOfYear(2021)
 		s.push("app", map[string]object{"1": current, "2": next})
 		control := s.Nodes[0].Control()
 

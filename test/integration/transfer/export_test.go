@@ -19,7 +19,7 @@ import (
 
 // runExport writes a bundle of factory/** into a directory, checks which images fail, and returns the bundle's path and
 // the export's result.
-func (s site) runExport(dir, name, since string, failures ...string) (string, transfer.Exported) {
+func (s importSite) runExport(dir, name, since string, failures ...string) (string, transfer.Exported) {
 	s.T.Helper()
 	o := transfer.ExportOptions{Patterns: []string{"factory/**"}, Since: since, DryRun: true}
 	file := filepath.Join(dir, name)
@@ -38,10 +38,10 @@ func (s site) runExport(dir, name, since string, failures ...string) (string, tr
 func TestIncrementalBundlesContainOnlyChanges(t *testing.T) {
 	tier.Full(t)
 
-	inBubble(t, func(t *testing.T, home site) {
-		away, dir, images := site{harness.Start(t, 1)}, t.TempDir(), sampleImages()
+	inBubble(t, func(t *testing.T, home importSite) {
+		away, dir, images := importSite{harness.Start(t, 1)}, t.TempDir(), sampleImages()
 		home.runImport(tree{}.layout("", images).write(t), selecting("factory/app"))
-		home.push("office", map[string]object{"1": image(2020, layer())})
+		home.push("office", map[string]object{"1": imageOfYear(2020, layer())})
 		monday, out := home.runExport(dir, "monday.tar", "")
 		if out.Added != 4 || out.Referrers != 3 || out.Blobs != 12 || out.After != "" {
 			t.Errorf("the export of monday.tar = %+v, want 4 added tags, 3 referrers, 12 blobs and no predecessor", out)
@@ -49,7 +49,7 @@ func TestIncrementalBundlesContainOnlyChanges(t *testing.T) {
 
 		// Before the second (Tuesday) export, move a tag, give an index a second tag, and put an old image in a new
 		// repository.
-		images["1.9"], images["latest"] = image(2022, images["1.9"].parts[0], layer()), images["1.10"]
+		images["1.9"], images["latest"] = imageOfYear(2022, images["1.9"].parts[0], layer()), images["1.10"]
 		home.push("factory/app", map[string]object{"1.9": images["1.9"], "latest": images["latest"]})
 		released := map[string]object{"1": images["1.10"]}
 		home.push("factory/released", released)
@@ -61,7 +61,7 @@ func TestIncrementalBundlesContainOnlyChanges(t *testing.T) {
 		quiet, _ := home.runExport(dir, "quiet.tar", tuesday)
 
 		// Before the Friday export, only add a signature to a platform image that was already exported.
-		images["@new"] = signature(images["amd64"])
+		images["@new"] = newSignature(images["amd64"])
 		home.push("factory/app", map[string]object{"@": images["@new"]})
 		friday, out := home.runExport(dir, "friday.tar", quiet)
 		if out.Added+out.Moved != 0 || out.Referrers != 1 || out.Blobs != 1 || out.After != "tuesday.tar" {
@@ -101,11 +101,11 @@ func TestIncrementalBundlesContainOnlyChanges(t *testing.T) {
 // Importing an incremental bundle must warn if the destination lacks tags that the previous bundle delivered, for
 // example because a retention policy deleted them.
 func TestImportWarnsIfThePreviousBundleIsIncomplete(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		dir := t.TempDir()
-		s.push("factory/app", map[string]object{"1": image(2020, layer()), "2": image(2020, layer())})
+		s.push("factory/app", map[string]object{"1": imageOfYear(2020, layer()), "2": imageOfYear(2020, layer())})
 		monday, _ := s.runExport(dir, "monday.tar", "")
-		s.push("factory/app", map[string]object{"3": image(2020, layer())})
+		s.push("factory/app", map[string]object{"3": imageOfYear(2020, layer())})
 		tuesday, _ := s.runExport(dir, "tuesday.tar", monday)
 
 		s.runImport(monday, selecting("away"))
@@ -126,9 +126,9 @@ func TestImportWarnsIfThePreviousBundleIsIncomplete(t *testing.T) {
 
 // An export must leave out an image that it can't read, and the next incremental bundle must contain that whole image.
 func TestDamagedImageIsLeftForTheNextExport(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		dir := t.TempDir()
-		images := map[string]object{"bad": image(2020, layer(), layer()), "good": image(2020, layer())}
+		images := map[string]object{"bad": imageOfYear(2020, layer(), layer()), "good": imageOfYear(2020, layer())}
 		s.push("factory/app", images)
 		s.Must(os.Remove(s.Nodes[0].BlobPath(images["bad"].parts[1].Digest)))
 		monday, _ := s.runExport(dir, "monday.tar", "", "factory/app:bad ")
@@ -141,7 +141,7 @@ func TestDamagedImageIsLeftForTheNextExport(t *testing.T) {
 }
 
 func TestInterruptedExportsAndTruncatedBundlesFail(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		dir := t.TempDir()
 		s.push("factory/app", sampleImages())
 		ctx, interrupt := context.WithCancel(t.Context())
@@ -173,9 +173,9 @@ func TestInterruptedExportsAndTruncatedBundlesFail(t *testing.T) {
 // that layer to the repository.
 func TestPrivateLayersStayPrivate(t *testing.T) {
 	secret := layer()
-	private := map[string]object{"1": image(2020, secret)}
+	private := map[string]object{"1": imageOfYear(2020, secret)}
 	secret.URLs = []string{"https://example.org/foreign"}
-	thief := image(2020, secret)
+	thief := imageOfYear(2020, secret)
 	thief.parts = thief.parts[1:]
 	public := map[string]object{"1": thief}
 
@@ -185,7 +185,7 @@ func TestPrivateLayersStayPrivate(t *testing.T) {
 	}
 	dir := files.write(t)
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		s.runImport(dir, transfer.Options{})
 		monday, _ := s.runExport(t.TempDir(), "monday.tar", "")
 		s.runImport(monday, selecting("away"))
@@ -199,8 +199,8 @@ func TestPrivateLayersStayPrivate(t *testing.T) {
 }
 
 func TestExportWithoutThePushPermissionNotesUntaggedImages(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
-		s.push("app", map[string]object{"1": image(2020), "@": image(2021)})
+	inBubble(t, func(t *testing.T, s importSite) {
+		s.push("app", map[string]object{"1": imageOfYear(2020), "@": imageOfYear(2021)})
 
 		control := s.Nodes[0].Control()
 		s.Must(client.AddUser.Run(t.Context(), control, client.UserRequest{Name: "root", Password: "root's password"}))
@@ -232,11 +232,11 @@ func (c *blobCheckCounter) HasBlob(ctx context.Context, repo string, d digest.Di
 }
 
 func TestIncrementalExportDoesNotCheckDeliveredBlobs(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		dir := t.TempDir()
 
 		for _, tag := range []string{"1", "2"} {
-			s.push("factory/app", map[string]object{tag: image(2020, layer())})
+			s.push("factory/app", map[string]object{tag: imageOfYear(2020, layer())})
 			since, _ := s.runExport(dir, "full.tar", "")
 
 			for _, name := range []string{"second.tar", "third.tar"} {

@@ -61,8 +61,8 @@ func descriptors(all []object) []v1.Descriptor {
 
 func date(year int) time.Time { return time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC) }
 
-// image returns an image with the given creation year and layers. The last element of its parts is its configuration.
-func image(year int, layers ...object) object {
+// imageOfYear returns an image with the given creation year and layers. The last element of its parts is its configuration.
+func imageOfYear(year int, layers ...object) object {
 	config := v1.Image{Created: new(date(year))}
 	for _, l := range layers {
 		config.RootFS.DiffIDs = append(config.RootFS.DiffIDs, l.Digest)
@@ -76,8 +76,8 @@ func index(images ...object) object {
 	return manifest(testimage.Index{Manifests: descriptors(images)}.Build(), images...)
 }
 
-// signature returns a referrer of the subject with random content.
-func signature(subject object) object {
+// newSignature returns a referrer of the subject with random content.
+func newSignature(subject object) object {
 	c := blob("application/example.signature", []byte(rand.Text()))
 	return manifest(testimage.Manifest{Config: c.Descriptor, Subject: &subject.Descriptor}.Build(), c)
 }
@@ -178,21 +178,21 @@ func writeFile(t testing.TB, data []byte) string {
 	return filepath.Join(tree{"file": data}.write(t), "file")
 }
 
-// site is a cluster of one node.
-type site struct{ *harness.Cluster }
+// importSite is a cluster of one node.
+type importSite struct{ *harness.Cluster }
 
 // inBubble runs a test against a single-node cluster in a synctest bubble, with the fake clock set to the year 2030.
-func inBubble(t *testing.T, test func(t *testing.T, s site)) {
+func inBubble(t *testing.T, test func(t *testing.T, s importSite)) {
 	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(date(2030)))
-		test(t, site{harness.Start(t, 1)})
+		test(t, importSite{harness.Start(t, 1)})
 	})
 }
 
 // advanceClock advances the test's fake clock by d.
-func (s site) advanceClock(d time.Duration) { time.Sleep(d) }
+func (s importSite) advanceClock(d time.Duration) { time.Sleep(d) }
 
-func (s site) tryImport(name string, o transfer.ImportOptions) (transfer.Result, error) {
+func (s importSite) tryImport(name string, o transfer.ImportOptions) (transfer.Result, error) {
 	source, err := transfer.Open(s.T.Context(), name, transfer.OpenOptions{})
 	if err != nil {
 		return transfer.Result{}, err
@@ -203,7 +203,7 @@ func (s site) tryImport(name string, o transfer.ImportOptions) (transfer.Result,
 
 // runImport imports a source and checks which images fail. Each expected failure is written as "IMAGE part of the
 // reason".
-func (s site) runImport(name string, o transfer.Options, failures ...string) transfer.Result {
+func (s importSite) runImport(name string, o transfer.Options, failures ...string) transfer.Result {
 	s.T.Helper()
 	r, err := s.tryImport(name, transfer.ImportOptions{Options: o})
 	s.Must(err)
@@ -229,7 +229,7 @@ func wantError(t testing.TB, err error, text string) {
 }
 
 // wantImages checks that the site serves the images and all their parts. Each key is a tag, unless it begins with @.
-func (s site) wantImages(repo string, images map[string]object) {
+func (s importSite) wantImages(repo string, images map[string]object) {
 	s.T.Helper()
 	get := func(path string, want object) {
 		s.T.Helper()
@@ -248,7 +248,7 @@ func (s site) wantImages(repo string, images map[string]object) {
 }
 
 // wantTags checks a repository's tags, apart from signature tags. The string want lists them newest first as TAG=YEAR.
-func (s site) wantTags(repo, want string) {
+func (s importSite) wantTags(repo, want string) {
 	s.T.Helper()
 	tags, err := s.Nodes[0].Control().Tags(s.T.Context(), repo)
 	var got []string
@@ -263,7 +263,7 @@ func (s site) wantTags(repo, want string) {
 }
 
 // wantNoManifest checks that a repository doesn't have a manifest.
-func (s site) wantNoManifest(repo string, o object) {
+func (s importSite) wantNoManifest(repo string, o object) {
 	s.T.Helper()
 	if _, _, err := s.Nodes[0].Want(404, "GET", "/v2/"+repo+"/manifests/"+o.Digest.String(), nil); err != nil {
 		s.T.Error(err)
@@ -271,7 +271,7 @@ func (s site) wantNoManifest(repo string, o object) {
 }
 
 // push pushes images as a client does.
-func (s site) push(repo string, images map[string]object) {
+func (s importSite) push(repo string, images map[string]object) {
 	s.T.Helper()
 	put := func(reference string, o object) {
 		_, _, err := s.Nodes[0].Want(201, "PUT", "/v2/"+repo+"/manifests/"+reference, o.data)

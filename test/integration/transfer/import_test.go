@@ -27,11 +27,11 @@ import (
 // a referrer.
 func sampleImages() map[string]object {
 	base := layer()
-	amd, arm, old := image(2021, base, layer()), image(2021, base, layer()), image(2019, base, layer())
-	multi, sbom := index(amd, arm), signature(arm)
+	amd, arm, old := imageOfYear(2021, base, layer()), imageOfYear(2021, base, layer()), imageOfYear(2019, base, layer())
+	multi, sbom := index(amd, arm), newSignature(arm)
 	return map[string]object{
-		"1.10": multi, "1.9": old, "amd64": amd, signatureTag(old): image(1970, layer()),
-		"@1": signature(multi), "@2": sbom, "@3": signature(sbom),
+		"1.10": multi, "1.9": old, "amd64": amd, signatureTag(old): imageOfYear(1970, layer()),
+		"@1": newSignature(multi), "@2": sbom, "@3": newSignature(sbom),
 	}
 }
 
@@ -51,7 +51,7 @@ func TestImportCopiesAllImagesFromEachFormat(t *testing.T) {
 	dir, oci := tree{}.distribution("app", images).write(t), tree{}.layout("", images)
 	must(t, os.Chtimes(filepath.Join(dir, tagFile("app", "1.9")), date(2012), date(2012)))
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		for _, test := range []struct {
 			source, as, repo, tags string
 			byCreation             bool
@@ -89,7 +89,7 @@ func TestImportCopiesAllImagesFromEachFormat(t *testing.T) {
 // symbolic link, and Crane compresses layers.
 func TestImportOfDockerSaveKeepsTheImageID(t *testing.T) {
 	plain, packed := layer(), layer()
-	config := image(2020, plain, plain, packed).parts[3]
+	config := imageOfYear(2020, plain, plain, packed).parts[3]
 	name := config.Digest.Encoded() + ".json"
 	file := writeFile(t, tree{
 		name: config.data, "a/layer.tar": plain.data, "c.tar.gz": gzipped(t, packed.data),
@@ -99,7 +99,7 @@ func TestImportOfDockerSaveKeepsTheImageID(t *testing.T) {
 		}}),
 	}.tar(t, tar.Header{Typeflag: tar.TypeSymlink, Name: "b/layer.tar", Linkname: "../a/layer.tar"}))
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		s.runImport(file, transfer.Options{})
 
 		source, err := transfer.Open(t.Context(), file, transfer.OpenOptions{FullNames: true})
@@ -119,7 +119,7 @@ func TestImportOfDockerSaveKeepsTheImageID(t *testing.T) {
 func TestImportSelectsAndRenamesImagesByPattern(t *testing.T) {
 	images := sampleImages()
 	dir := tree{}.distribution("team/app", images).distribution("other", images).write(t)
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		s.runImport(dir, selecting("new", "team/*:1.9"))
 		s.wantTags("new/app", "1.9=2010")
 		s.wantImages("new/app", map[string]object{signatureTag(images["1.9"]): images[signatureTag(images["1.9"])]})
@@ -144,12 +144,12 @@ func TestImportCanBeInterrupted(t *testing.T) {
 	all := map[string]map[string]object{}
 	for i := range 20 {
 		repo := fmt.Sprint("app", i)
-		all[repo] = map[string]object{"1": image(2020, base, layer()), "2": image(2020, base, layer())}
+		all[repo] = map[string]object{"1": imageOfYear(2020, base, layer()), "2": imageOfYear(2020, base, layer())}
 		files.distribution(repo, all[repo])
 	}
 	dir := files.write(t)
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		source, err := transfer.Open(t.Context(), dir, transfer.OpenOptions{})
 		s.Must(err)
 
@@ -175,9 +175,9 @@ func TestImportCanBeInterrupted(t *testing.T) {
 }
 
 func TestImportKeepsNewerTags(t *testing.T) {
-	theirs, ours := map[string]object{"1": image(2020, layer())}, map[string]object{"1": image(2001, layer())}
+	theirs, ours := map[string]object{"1": imageOfYear(2020, layer())}, map[string]object{"1": imageOfYear(2001, layer())}
 	dir := tree{}.distribution("app", theirs).write(t)
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		s.push("app", ours)
 		s.runImport(dir, transfer.Options{}, "app:1 --replace")
 		s.wantImages("app", ours)
@@ -189,9 +189,9 @@ func TestImportKeepsNewerTags(t *testing.T) {
 // An import must not move an existing tag to an image without a real creation date. Reproducible builds, for example,
 // date their images to 1970.
 func TestImageWithoutDateMovesNoTag(t *testing.T) {
-	theirs, ours := map[string]object{"1": image(1970, layer())}, map[string]object{"1": image(2020, layer())}
+	theirs, ours := map[string]object{"1": imageOfYear(1970, layer())}, map[string]object{"1": imageOfYear(2020, layer())}
 	dir := tree{}.distribution("app", theirs).write(t)
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		s.push("app", ours)
 		s.runImport(dir, transfer.Options{ByCreation: true}, "app:1 --replace")
 		s.wantImages("app", ours)
@@ -199,9 +199,9 @@ func TestImageWithoutDateMovesNoTag(t *testing.T) {
 }
 
 func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
-	img := image(2020, layer())
+	img := imageOfYear(2020, layer())
 	dir := tree{}.distribution("hub/app", map[string]object{"1": img}).write(t)
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		x := s.Nodes[0]
 		s.Must(client.AddUpstream.Run(t.Context(), x.Control(), client.UpstreamRequest{
 			Name: "hub", Settings: client.UpstreamSettings{"offline": "true"},
@@ -221,9 +221,9 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 func TestImportSkipsAndReportsBrokenImagesInADirectory(t *testing.T) {
 	images := map[string]object{}
 	for _, tag := range strings.Fields("good link missing other pipe short wrong wrong-manifest") {
-		images[tag] = image(2020, layer())
+		images[tag] = imageOfYear(2020, layer())
 	}
-	images["sparse"], images["@"] = index(image(2020, layer()), image(2020, layer())), signature(images["good"])
+	images["sparse"], images["@"] = index(imageOfYear(2020, layer()), imageOfYear(2020, layer())), newSignature(images["good"])
 	deep := images["good"]
 	for range 10 {
 		deep = index(deep)
@@ -251,7 +251,7 @@ func TestImportSkipsAndReportsBrokenImagesInADirectory(t *testing.T) {
 	must(t, os.Symlink(filepath.Dir(outside), filepath.Join(dir, top, "repositories/elsewhere")))
 	must(t, syscall.Mkfifo(filepath.Join(dir, layerOf("pipe")), 0o600))
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		s.runImport(dir, transfer.Options{}, "UPPER not a repository name", "app:link escapes", "app:missing lacks the layer",
 			"app:other lacks the layer", "app:path has no digest", "app:pipe not a regular file", "app:short wrong bytes",
 			"app:sparse --sparse-indexes", "app:wrong wrong bytes", "app:wrong-manifest wrong bytes",
@@ -311,8 +311,8 @@ func (busySource) SelectPlatforms(context.Context, []byte, []string) (map[digest
 }
 
 func TestTransferUsesTheMemoryLimitedParserOfItsSource(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
-		dir := tree{}.distribution("app", map[string]object{"1": image(2020)}).write(t)
+	inBubble(t, func(t *testing.T, s importSite) {
+		dir := tree{}.distribution("app", map[string]object{"1": imageOfYear(2020)}).write(t)
 		source, err := transfer.Open(t.Context(), dir, transfer.OpenOptions{})
 		s.Must(err)
 		defer func() { s.Must(source.Close()) }()

@@ -37,10 +37,10 @@ func entryOfKind(o object, kind, name string) v1.Descriptor {
 }
 
 func TestImportReadsLayoutsWrittenByCosignSave(t *testing.T) {
-	app := index(image(2020, layer()))
-	sig, att := image(1970, layer()), image(1970, layer())
+	app := index(imageOfYear(2020, layer()))
+	sig, att := imageOfYear(1970, layer()), imageOfYear(1970, layer())
 	attTag := strings.TrimSuffix(signatureTag(app), ".sig") + ".att"
-	want := map[string]object{"latest": app, signatureTag(app): sig, attTag: att, "@referrer": signature(app)}
+	want := map[string]object{"latest": app, signatureTag(app): sig, attTag: att, "@referrer": newSignature(app)}
 
 	cosign := tree{}.layout("", want).withEntries(
 		entryOfKind(app, "imageIndex", ""), entryOfKind(sig, "sigs", ""), entryOfKind(att, "atts", ""))
@@ -50,7 +50,7 @@ func TestImportReadsLayoutsWrittenByCosignSave(t *testing.T) {
 		entryOfKind(sig, "sigs", name), entryOfKind(att, "atts", name),
 		entryOfKind(want["@referrer"], "referrers/1", name), entryOfKind(app, "imageIndex", name))
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		s.runImport(cosign.write(t), selecting("dir"))
 		s.wantImages("dir", want)
 
@@ -66,12 +66,12 @@ func TestImportReadsLayoutsWrittenByCosignSave(t *testing.T) {
 }
 
 func TestUnnamedImagesAreImportedUnderTheGivenName(t *testing.T) {
-	first, second := image(2020, layer()), image(2021, layer())
+	first, second := imageOfYear(2020, layer()), imageOfYear(2021, layer())
 	both := map[string]object{"@1": first, "@2": second}
 	layout := func() tree { return tree{}.layout("", both) }
 	shortID := func(o object) string { return o.parts[1].Digest.Encoded()[:12] }
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		s.runImport(layout().withEntries().savedByID(first).write(t), selecting("one"))
 		s.wantTags("one", "latest=2020")
 
@@ -91,7 +91,7 @@ func TestUnnamedImagesAreImportedUnderTheGivenName(t *testing.T) {
 		s.wantImages("untagged", both)
 
 		multi := index(first, second)
-		parts := map[string]object{"@1": first, "@2": signature(first), "@3": multi, "@4": signature(image(2000))}
+		parts := map[string]object{"@1": first, "@2": newSignature(first), "@3": multi, "@4": newSignature(imageOfYear(2000))}
 		s.runImport(tree{}.layout("", parts).write(t), selecting("parts"))
 		parts["latest"] = multi
 		s.wantImages("parts", parts)
@@ -100,7 +100,7 @@ func TestUnnamedImagesAreImportedUnderTheGivenName(t *testing.T) {
 
 // apko writes no entry for the index of its image. The index.json of its layout is that index.
 func TestLayoutWithOneImagePerPlatformIsOneImage(t *testing.T) {
-	first, second := image(2020, layer()), image(2021, layer())
+	first, second := imageOfYear(2020, layer()), imageOfYear(2021, layer())
 	both := map[string]object{"@1": first, "@2": second}
 
 	layout := func(platforms ...v1.Platform) tree {
@@ -113,7 +113,7 @@ func TestLayoutWithOneImagePerPlatformIsOneImage(t *testing.T) {
 	amd64, arm64 := v1.Platform{OS: "linux", Architecture: "amd64"}, v1.Platform{OS: "linux", Architecture: "arm64"}
 	apko := layout(amd64, arm64)
 
-	inBubble(t, func(t *testing.T, s site) {
+	inBubble(t, func(t *testing.T, s importSite) {
 		for repo, source := range map[string]string{"dir": apko.write(t), "tar": writeFile(t, apko.tar(t))} {
 			s.runImport(source, selecting(repo))
 
@@ -133,7 +133,7 @@ func TestLayoutWithOneImagePerPlatformIsOneImage(t *testing.T) {
 }
 
 func TestAllNamesOfDockerHubMeanOneRepository(t *testing.T) {
-	app := image(2020, layer())
+	app := imageOfYear(2020, layer())
 	images := map[string]object{}
 	for _, host := range []string{"docker.io", "Index.Docker.io", "registry-1.docker.io", "registry.hub.docker.com"} {
 		images[host+"/library/nginx:1"] = app

@@ -34,7 +34,7 @@ func TestTransferKeepsItsProgressUnderARateLimit(t *testing.T) {
 		images := make(map[string]object)
 		for i := range 10 {
 			tag := fmt.Sprint(i)
-			images[tag] = m.publish(tag, index(image(2020), image(2020, layer())))
+			images[tag] = m.publish(tag, index(imageOfYear(2020), imageOfYear(2020, layer())))
 		}
 
 		var allowance atomic.Int64

@@ -8,9 +8,9 @@ import (
 )
 
 func TestImportFromPierDoesNotPinGarbage(t *testing.T) {
-	inBubble(t, func(t *testing.T, s site) {
-		replaced, running := image(2020), image(2021)
-		for _, o := range []object{replaced, running, image(2022)} {
+	inBubble(t, func(t *testing.T, s importSite) {
+		replaced, running := imageOfYear(2020), imageOfYear(2021)
+		for _, o := range []object{replaced, running, imageOfYear(2022)} {
 			s.push("app", map[string]object{"1": o})
 		}
 
@@ -20,7 +20,7 @@ func TestImportFromPierDoesNotPinGarbage(t *testing.T) {
 		limit := client.Policy{Pattern: "**", KeepUntagged: "1h"}
 		s.Must(client.SetPolicy.Run(t.Context(), s.Nodes[0].Control(), limit))
 
-		fromPier := &migration{site: s, url: s.Nodes[0].URL()}
+		fromPier := &migration{importSite: s, url: s.Nodes[0].URL()}
 		result, err := fromPier.importWith(selecting("new", "app"))
 		s.Must(err)
 		wantNote(t, result.Omissions, "may expire here too")
@@ -36,11 +36,11 @@ func TestImportFromPierDoesNotPinGarbage(t *testing.T) {
 }
 
 func TestSupersededFallbackIndexIsNotPinned(t *testing.T) {
-	signed := image(2020)
-	fallback := index(signature(signed))
+	signed := imageOfYear(2020)
+	fallback := index(newSignature(signed))
 	dir := tree{}.distribution("app", map[string]object{"1": signed, "@": fallback}).write(t)
 
-	inBubble(t, func(_ *testing.T, s site) {
+	inBubble(t, func(_ *testing.T, s importSite) {
 		s.runImport(dir, transfer.Options{})
 		s.wantKept("app", fallback, false)
 	})

@@ -66,14 +66,14 @@ func hostileRegistry(img object) http.HandlerFunc {
 func TestImportFromAHostileRegistryCopiesOnlyValidImages(t *testing.T) {
 	tier.Full(t)
 
-	start := func() site { return site{harness.StartWith(t, 1, harness.Options{Loopback: true})} }
+	start := func() importSite { return importSite{harness.StartWith(t, 1, harness.Options{Loopback: true})} }
 	from, to, images := start(), start(), sampleImages()
 	from.push("team/app", images)
 	to.runImport(from.Nodes[0].URL(), transfer.Options{})
 	to.wantImages("team/app", images)
 	to.wantTags("team/app", "amd64=2021 1.10=2021 1.9=2019")
 
-	img := image(2020, layer())
+	img := imageOfYear(2020, layer())
 	hostile := httptest.NewServer(hostileRegistry(img))
 	defer hostile.Close()
 	// Import the broken repositories before the good one. Otherwise they would mount the good image's layers instead of

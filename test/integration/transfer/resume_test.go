@@ -31,7 +31,7 @@ func breakDownloads(limit int) upstream.Fault {
 // An import must resume a blob download that was cut off. The test runs on the real clock, because the client's check
 // for internal addresses needs real sockets.
 func TestImportResumesABrokenDownload(t *testing.T) {
-	s := site{harness.StartWith(t, 1, harness.Options{Loopback: true})}
+	s := importSite{harness.StartWith(t, 1, harness.Options{Loopback: true})}
 	img := harness.NewImage("app", "1", 100_000)
 
 	source := &upstream.Registry{}

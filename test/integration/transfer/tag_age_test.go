@@ -63,7 +63,7 @@ func TestRetentionDoesNotRankUndatedTagsByName(t *testing.T) {
 			next.ServeHTTP(w, r)
 		})
 		for i := range 20 {
-			m.publish(fmt.Sprint("pr-", 10+i), image(1980, layer()))
+			m.publish(fmt.Sprint("pr-", 10+i), imageOfYear(1980, layer()))
 		}
 		if !m.bySync {
 			m.run("pr-1*") // Copy only some of the tags, to simulate an interrupted import.
@@ -85,7 +85,7 @@ func TestRetentionDoesNotRankUndatedTagsByName(t *testing.T) {
 			m.T.Errorf("--keep-last 1 keeps %d undated tags, want all 20", kept)
 		}
 
-		m.push("app", map[string]object{"later": image(1980, layer())})
+		m.push("app", map[string]object{"later": imageOfYear(1980, layer())})
 		if kept := countKept(); kept != 1 {
 			m.T.Errorf("--keep-last 1 keeps %d tags after a push, want only the pushed one", kept)
 		}

@@ -12,9 +12,9 @@ func TestImportNamesAManifestThatMayBeAReferrer(t *testing.T) {
 		"too large": func(files tree, file string) { files[file] = make([]byte, 5<<20) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, s site) {
-				first, second := image(2020, layer()), image(2021, layer())
-				intact, damaged, deleted := signature(first), signature(second), image(2022, layer())
+			inBubble(t, func(t *testing.T, s importSite) {
+				first, second := imageOfYear(2020, layer()), imageOfYear(2021, layer())
+				intact, damaged, deleted := newSignature(first), newSignature(second), imageOfYear(2022, layer())
 
 				files := tree{}.distribution("app", map[string]object{
 					"v1": first, "v2": second, "@1": intact, "@2": damaged, "@3": deleted,
