@@ -52,7 +52,7 @@ test: ## run the quick tier of the tests
 
 .PHONY: test-full
 test-full: ## also run the repetitions, the exhaustive tables and the slow variations
-	FULL_TESTS=1 $(GO_TEST) ./...
+	FULL_TESTS=1 $(GO_TEST) -timeout 20m ./...
 
 .PHONY: lint
 lint: tool-golangci-lint ## run the linters of .golangci.yml, also on the tests behind build tags
@@ -91,10 +91,10 @@ clean: ## remove the build results and the installed tools
 
 ##@ Longer checks
 
-# The largest package needs about 20 minutes of CPU time, so on two cores it meets the limit only if it runs alone.
+# The largest package needs so much CPU time that on two cores it meets the limit only if it runs alone.
 .PHONY: test-long
 test-long: ## run the full tier with still more repetitions, on a real disk
-	LONG_TESTS=1 $(GO_TEST) -p 1 -timeout 15m ./...
+	LONG_TESTS=1 $(GO_TEST) -p 1 -timeout 45m ./...
 
 .PHONY: test-dashboard
 test-dashboard: ## check that the Grafana dashboard is up to date; ARGS=-update regenerates it
@@ -107,7 +107,7 @@ race-core: ## run the race detector on the four core packages
 
 .PHONY: race
 race: ## run the race detector on all regular tests
-	.ci/race -timeout 30m ./...
+	.ci/race -timeout 90m ./...
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (30s)
@@ -280,7 +280,7 @@ bench-teams: build ## measure how much a team at every limit slows down another;
 
 .PHONY: bench-bucket
 bench-bucket: tool-registry tool-crane ## compare layers in Ceph with distribution's S3 driver, and store 100,000 objects
-	go test -tags e2e -p 1 -v -timeout 30m -run '^$$' -bench . -benchtime 1x ./test/e2e/s3 ./test/integration/recovery
+	go test -tags e2e -p 1 -v -timeout 30m -run '^$$' -bench . -skip '^BenchmarkPull$$' -benchtime 1x ./test/e2e/s3 ./test/integration/promises
 
 .PHONY: bench-export
 bench-export: tool-registry ## compare `pier export URL` with `skopeo sync`, and measure its memory for a layer of 2 GB

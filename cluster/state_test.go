@@ -476,7 +476,7 @@ func (g *fakeReplicas) SetLeaving(leaving bool) {
 }
 
 // The following methods are stubs, because a mapState has no checksums. Damaged and diverged states are tested in
-// test/integration/recovery.
+// test/integration/promises.
 
 func (s *mapState) Checksums(uint64) []model.StateChecksum { return nil }
 func (s *mapState) Checked() bool                          { return true }

@@ -16,5 +16,5 @@
 //     down, another one takes over.
 //   - Eviction removes only layers, and only those that the upstream still has.
 //
-// Most of the package's tests are in test/integration/mirror.
+// Most of the package's tests are in test/integration/registries.
 package mirror

@@ -18,5 +18,5 @@
 //   - No transfer depends on an earlier one. Repeating a transfer sends what the destination still lacks.
 //   - Every list and every graph of manifests in a source has a size limit.
 //
-// Most of the package's tests are in test/integration/transfer.
+// Most of the package's tests are in test/integration/registries.
 package transfer

@@ -68,8 +68,8 @@ var promiseTests = map[string][]string{
 		"promises.TestDamagedBlobIsHealed",
 	},
 	"its database is damaged or differs": {
-		"recovery.TestClusterRepairsEveryFlippedBit",
-		"recovery.TestStateThatDiffersIsReplacedOnlyByAMajority",
+		"promises.TestClusterRepairsEveryFlippedBit",
+		"promises.TestStateThatDiffersIsReplacedOnlyByAMajority",
 	},
 	"A full disk, a failed disk": {
 		"promises.TestPushesResumeWhenAnotherProgramFreesTheDisk",
@@ -80,11 +80,11 @@ var promiseTests = map[string][]string{
 		"cluster.TestOutdatedDiskVotesAfterAllOthersAnswer",
 	},
 	"restore it as a cluster of any size": {
-		"recovery.TestRestoreIsComplete",
+		"promises.TestRestoreIsComplete",
 	},
 	"An outage of the [bucket]": {
-		"recovery.TestOutageLosesNothing",
-		"recovery.TestRestoreKeepsAllPushesFromBeforeTheLastSync",
+		"promises.TestOutageLosesNothing",
+		"promises.TestRestoreKeepsAllPushesFromBeforeTheLastSync",
 	},
 	"runs while clients push": {
 		"promises.TestGarbageCollectionDuringPushesKeepsOnlyTaggedImages",
@@ -94,7 +94,7 @@ var promiseTests = map[string][]string{
 	"removes no pushed image": {
 		"fsm.TestDefaultRuleKeepsWhatNobodyHasDeleted",
 		"images.TestKeptReleaseStaysSigned",
-		"recovery.TestRestoredClusterKeepsUntaggedImages",
+		"promises.TestRestoredClusterKeepsUntaggedImages",
 	},
 	"undo a deletion": {
 		"fsm.TestDeletionsCanBeUndoneWithinTheUndoPeriod",
@@ -143,7 +143,7 @@ var promiseTests = map[string][]string{
 		"pier.TestAuditPrintsAllLines",
 	},
 	"[Mirrored images]": {
-		"mirror.TestFailingUpstreamCausesStaleResponsesAndBackoff",
+		"registries.TestFailingUpstreamCausesStaleResponsesAndBackoff",
 	},
 	"receives every tag change": {
 		"images.TestEventsSurviveLeaderCrashes",
@@ -151,16 +151,16 @@ var promiseTests = map[string][]string{
 		"images.TestHeldFindingsSurviveTheLeaderAndStayInOrder",
 	},
 	"brings every selected tag": {
-		"replicate.TestImagesArriveWithPlatformsAndAttachments",
-		"replicate.TestOutageHealsAlthoughItsEventsNameLostContent",
-		"replicate.TestFailedImageIsNamedAndRetriedWhileOthersArrive",
+		"registries.TestImagesArriveWithPlatformsAndAttachments",
+		"registries.TestOutageHealsAlthoughItsEventsNameLostContent",
+		"registries.TestFailedImageIsNamedAndRetriedWhileOthersArrive",
 	},
 	"the cluster secret or an invite": {
-		"access.TestNonMembersAreRefused",
+		"promises.TestNonMembersAreRefused",
 	},
 	"only with permission": {
 		"api.TestEveryEndpointEnforcesRepositoryPermissions",
-		"access.TestRevocationReachesAllNodes",
+		"promises.TestRevocationReachesAllNodes",
 	},
 	"When a revocation or a purge returns": {
 		"promises.TestRevocationHoldsOnACutOffNodeWhenItReturns",
@@ -179,15 +179,15 @@ var promiseTests = map[string][]string{
 	},
 	"is called clean only after": {
 		"images.TestVerdictIsCleanOnlyAfterARecentCompleteScan",
-		"rules.TestVulnerableImageNeverLooksSafe",
+		"api.TestVulnerableImageNeverLooksSafe",
 	},
 	"how an image enters or leaves": {
-		"rules.TestEveryRuleHoldsOnEveryPath",
+		"api.TestEveryRuleHoldsOnEveryPath",
 	},
 	"A team can manage its own": {
-		"access.TestOwnerCannotEscape",
-		"access.TestOwnersCannotRemoveTagsThatOthersMadeImmutable",
-		"access.TestOwnersCannotLiftSignatureRules",
+		"promises.TestOwnerCannotEscape",
+		"promises.TestOwnersCannotRemoveTagsThatOthersMadeImmutable",
+		"promises.TestOwnersCannotLiftSignatureRules",
 	},
 }
 

@@ -1,5 +1,5 @@
 // Package replication runs `pier export URL` as a process, against real registries: Distribution with a password,
-// Distribution with a token service, and a second Pier. The tests in test/integration/replicate cover the rarer faults
+// Distribution with a token service, and a second Pier. The tests in test/integration/registries cover the rarer faults
 // on a fake clock.
 //
 //	make test-replication                                      # installs Distribution, and runs the tests

@@ -3,10 +3,7 @@ package api
 import (
 	"testing"
 
-	"pier/test/kit/ramdisk"
+	"pier/test/kit/harness"
 )
 
-func TestMain(m *testing.M) {
-	ramdisk.Use()
-	m.Run()
-}
+func TestMain(m *testing.M) { harness.Main(m) }

@@ -1,9 +1,0 @@
-package access
-
-import (
-	"testing"
-
-	"pier/test/kit/harness"
-)
-
-func TestMain(m *testing.M) { harness.Main(m) }

@@ -1,0 +1,9 @@
+package registries
+
+import (
+	"testing"
+
+	"pier/test/kit/harness"
+)
+
+func TestMain(m *testing.M) { harness.Main(m) }
