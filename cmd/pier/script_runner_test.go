@@ -62,8 +62,8 @@ func runPier(ts *testscript.TestScript, wantsFailure bool, args []string) {
 
 // invoke runs pier for a script, leaves its output for the script's next commands, and returns its exit code.
 //
-// The long tier starts a process for each command, to show that no script depends on what an earlier command has left in
-// the runner's memory.
+// The long tier starts a process for each command, to show that no script depends on what an earlier command has left
+// in the runner's memory.
 func invoke(ts *testscript.TestScript, args []string) (code int) {
 	if tier.IsLong() {
 		err := ts.Exec("pier", args...)

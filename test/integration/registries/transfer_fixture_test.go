@@ -59,7 +59,7 @@ func descriptors(all []object) []v1.Descriptor {
 
 func date(year int) time.Time { return time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC) }
 
-// imageOfYear returns an image with the given creation year and layers. The last element of its parts is its configuration.
+// imageOfYear returns an image with the given creation year and layers. The last of its parts is its configuration.
 func imageOfYear(year int, layers ...object) object {
 	config := v1.Image{Created: new(date(year))}
 	for _, l := range layers {

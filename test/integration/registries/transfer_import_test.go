@@ -223,7 +223,8 @@ func TestImportSkipsAndReportsBrokenImagesInADirectory(t *testing.T) {
 	for _, tag := range strings.Fields("good link missing other pipe short wrong wrong-manifest") {
 		images[tag] = imageOfYear(2020, layer())
 	}
-	images["sparse"], images["@"] = index(imageOfYear(2020, layer()), imageOfYear(2020, layer())), newSignature(images["good"])
+	images["sparse"] = index(imageOfYear(2020, layer()), imageOfYear(2020, layer()))
+	images["@"] = newSignature(images["good"])
 	deep := images["good"]
 	for range 10 {
 		deep = index(deep)
