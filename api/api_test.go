@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"pier/api"
-	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/api/request"
 	"pier/blobsync"
@@ -200,11 +199,9 @@ func TestMetricsReportRequestsAndNodeStats(t *testing.T) {
 		f := apitest.New(t, 1, func(c *api.Config) {
 			c.NodeStats = func() api.NodeStats {
 				return api.NodeStats{
-					Stats: blobsync.Stats{
-						UploadsOpen: 3, Missing: 4, OldestMissing: 7 * time.Second, DiskFree: 8,
-						Wanted: 9, Blobs: 10, Bytes: 11, FetchedBytes: 12, ServedBytes: 13,
-						Tailed: blobsync.TailStats{Open: 21, Bytes: 22, Kept: 23, Dropped: 24},
-					},
+					UploadsOpen: 3, Missing: 4, OldestMissing: 7 * time.Second, DiskFree: 8,
+					Wanted: 9, Blobs: 10, Bytes: 11, FetchedBytes: 12, ServedBytes: 13,
+					Tailed:   blobsync.TailStats{Open: 21, Bytes: 22, Kept: 23, Dropped: 24},
 					RaftTerm: 5, RaftRole: "leader", RaftApplied: 6, StateInstalls: 14, RaftVoting: true, UnresolvedNames: 15,
 					RaftApplyTime: 16 * time.Second,
 				}
@@ -295,7 +292,7 @@ func TestMetricsCountBytes(t *testing.T) {
 
 func TestNewRejectsAnInvalidNodeID(t *testing.T) {
 	t.Parallel()
-	if _, err := api.New(api.Config{Node: httpguard.Node{ID: "no/id"}}, nil, nil, nil, nil, nil); err == nil ||
+	if _, err := api.New(api.Config{ID: "no/id"}, nil, nil, nil, nil, nil); err == nil ||
 		!strings.Contains(err.Error(), "node ID") {
 		t.Errorf("New with an invalid node ID = %v, want an error about the node ID", err)
 	}

@@ -123,15 +123,13 @@ func (hs *leaseHolders) observe() {
 		hasRecord := member.Level > 0
 
 		hs.known[member.ID] = holder{
-			Unconfirmed: Unconfirmed{
-				Name:          cmp.Or(member.Name, string(member.ID)),
-				IgnoresLeases: hasRecord && member.Level < LeaseLevel,
-				ServesStale:   hint.ServesStale,
-			},
-			id:       member.ID,
-			address:  member.Cluster,
-			isMember: true,
-			lastSeen: time.Now(),
+			Name:          cmp.Or(member.Name, string(member.ID)),
+			IgnoresLeases: hasRecord && member.Level < LeaseLevel,
+			ServesStale:   hint.ServesStale,
+			id:            member.ID,
+			address:       member.Cluster,
+			isMember:      true,
+			lastSeen:      time.Now(),
 		}
 	}
 }

@@ -235,7 +235,7 @@ func (t *leaseCount) add(c confirmation) {
 
 		// This node may have started after the other one was removed, or may not know yet that it has joined.
 		if _, isKnown := t.pending[id]; !isKnown && !t.confirmed[id] {
-			t.pending[id] = holder{id: id, Unconfirmed: Unconfirmed{Name: string(id)}}
+			t.pending[id] = holder{id: id, Name: string(id)}
 		}
 	}
 }

@@ -156,8 +156,12 @@ func (n *node) Members() []health.Member {
 func (n *node) describeMember(server raft.Server, records []model.Node) health.Member {
 	id := model.NodeID(server.ID)
 
-	member := health.Member{Role: n.roleOf(id), State: n.gossipState(id), Self: id == n.id}
-	member.Capacity = unknownCapacity
+	member := health.Member{
+		Role:     n.roleOf(id),
+		State:    n.gossipState(id),
+		Self:     id == n.id,
+		Capacity: unknownCapacity,
+	}
 	if i := indexOfNode(records, id); i >= 0 {
 		member.Node = records[i]
 	}

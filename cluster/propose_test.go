@@ -471,7 +471,7 @@ func TestStalledSnapshotDoesNotBlockFollower(t *testing.T) {
 			t.Cleanup(func() { _ = state.Close() })
 
 			request := &raft.InstallSnapshotRequest{
-				RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id)},
+				ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(id),
 				SnapshotVersion: raft.SnapshotVersionMax, Term: follower.cluster.Term(), Size: size + 1,
 				Configuration: raft.EncodeConfiguration(raft.Configuration{}),
 			}

@@ -81,7 +81,7 @@ func TestOptionalFieldsNeedTheirLevel(t *testing.T) {
 		"behind a pointer":      {newCommand{Pointer: &tagged}, 4},
 		"in an optional field":  {newCommand{Extra: NewRule{Limit: new(1)}}, 5},
 		"a time":                {newCommand{Nested: NewRule{Expires: time.Unix(1, 0)}}, 4},
-		"a pointer to zero":     {newCommand{NewRule: NewRule{Limit: new(0)}}, 5},
+		"a pointer to zero":     {newCommand{Limit: new(0)}, 5},
 	}
 
 	for name, c := range cases {

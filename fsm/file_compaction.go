@@ -160,8 +160,10 @@ func (s *State) buildReplica(ctx context.Context, db *bolt.DB, path string) (*ap
 
 	cfg := Config{Path: path, Logger: s.applier.cfg.Logger}.withDefaults()
 	replica := &applier{
-		stateFile:   stateFile{cfg: cfg, db: db, budget: s.applier.budget},
-		progress:    progress{applied: index},
+		cfg:         cfg,
+		db:          db,
+		budget:      s.applier.budget,
+		applied:     index,
 		commitTimer: time.NewTimer(commitDelay), // Nothing listens, because replayBacklog commits by itself.
 	}
 

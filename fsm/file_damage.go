@@ -120,7 +120,7 @@ func (m *Machine) OpenSnapshot() (io.ReadCloser, error) { return m.OpenCopy(sha2
 // leaves no file behind, if the snapshot is incomplete or damaged, or can't be written.
 func StageRepair(path string, snapshot io.Reader) error {
 	cfg := Config{Path: path}.withDefaults()
-	incoming := &sink{state: &applier{stateFile: stateFile{cfg: cfg, budget: new(disk.Budget)}}}
+	incoming := &sink{state: &applier{cfg: cfg, budget: new(disk.Budget)}}
 
 	if size, err := io.Copy(incoming, snapshot); err != nil || size == 0 {
 		return errors.Join(errors.New("can't save the whole snapshot"), err, incoming.Cancel())

@@ -87,7 +87,7 @@ func TestPolicyLimitsAlsoApplyToNestedNamespaces(t *testing.T) {
 // A policy that uses only the fields of version 0.1.0 must be encoded as in that version. Newer fields are appended as
 // a suffix, whose encoding must not change either.
 func TestPolicyRecordEncodingIsStable(t *testing.T) {
-	policy := PolicyUse{Policy: Policy{Pattern: "a/**", KeepLast: 1}, Used: 2}
+	policy := PolicyUse{Pattern: "a/**", KeepLast: 1, Used: 2}
 	plain, err := encode(&policy)
 	if err != nil {
 		t.Fatal(err)

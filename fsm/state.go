@@ -93,9 +93,11 @@ func Open(cfg Config) (*Machine, error) {
 	}
 
 	a := &applier{
-		stateFile: stateFile{cfg: cfg, budget: new(disk.Budget)},
-		writing:   make(writeLock, 1),
-		progress:  progress{changed: make(chan struct{}), advanced: make(chan struct{})},
+		cfg:      cfg,
+		budget:   new(disk.Budget),
+		writing:  make(writeLock, 1),
+		changed:  make(chan struct{}),
+		advanced: make(chan struct{}),
 	}
 	if cfg.Disk != nil {
 		a.budget = &cfg.Disk.Budget

@@ -154,7 +154,8 @@ func (r imageReader) imagesOf(tags []storedTag, include func(oci.Tag) bool) []Ta
 
 		if r.firstTag(tag.manifest, include) == tag.name {
 			images = append(images, TaggedImage{
-				TagAt:              TagAt{Tag: tag.name, Digest: tag.manifest.digest()},
+				Tag:                tag.name,
+				Digest:             tag.manifest.digest(),
 				MayHaveAttachments: r.mayHaveAttachments(tag.manifest),
 			})
 		}

@@ -156,8 +156,11 @@ func (s *Scans) admitResult(
 		return admitted, err
 	}
 
-	result := ScanResult{Document: manifest.Layers[0], Annotations: manifest.Annotations}
-	result.Created = time.Now().Add(maxLeaderSkew)
+	result := ScanResult{
+		Document:    manifest.Layers[0],
+		Annotations: manifest.Annotations,
+		Created:     time.Now().Add(maxLeaderSkew),
+	}
 
 	replaced := s.replacedBy(ctx, cmd.Repo, result, earlier)
 	if isScanner && len(replaced) == 0 && len(earlier) >= maxOwnResults {

@@ -42,11 +42,13 @@ func (a allowlist) list(_ context.Context, s *httpguard.Session, _ client.None) 
 
 func (a allowlist) clientEntry(entry fsm.AllowlistEntry) client.AllowlistEntry {
 	return client.AllowlistEntry{
-		AllowlistKey: client.AllowlistKey{ID: entry.ID, Pattern: entry.Pattern, Namespace: string(entry.Namespace)},
-		Reason:       entry.Reason,
-		Expires:      entry.Expires.UTC().Format(time.RFC3339),
-		By:           entry.By,
-		Expired:      !entry.Expires.After(a.access.Now()),
+		ID:        entry.ID,
+		Pattern:   entry.Pattern,
+		Namespace: string(entry.Namespace),
+		Reason:    entry.Reason,
+		Expires:   entry.Expires.UTC().Format(time.RFC3339),
+		By:        entry.By,
+		Expired:   !entry.Expires.After(a.access.Now()),
 	}
 }
 

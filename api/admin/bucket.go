@@ -75,13 +75,11 @@ func (b Buckets) Describe() (client.Bucket, error) {
 	progress, err := b.state.BucketProgress()
 
 	return client.Bucket{
-		BucketLocation: client.BucketLocation{
-			URL:        settings.URL,
-			Endpoint:   settings.Endpoint,
-			Region:     settings.Region,
-			Addressing: settings.Addressing,
-			Redirect:   settings.Redirect,
-		},
+		URL:           settings.URL,
+		Endpoint:      settings.Endpoint,
+		Region:        settings.Region,
+		Addressing:    settings.Addressing,
+		Redirect:      settings.Redirect,
 		Mode:          string(record.Mode),
 		Reason:        record.Reason,
 		Stored:        client.ObjectTotal(progress.Stored),

@@ -12,9 +12,9 @@ import (
 // approved for the dead member, and the operator would then stop the live one.
 func TestNameOfAReplacedNodeIsAmbiguous(t *testing.T) {
 	members := []health.Member{
-		{Node: model.Node{ID: "healthy", Name: "n1", Cluster: "10.0.0.1:7000"}},
-		{Node: model.Node{ID: "dead", Name: "n2", Cluster: "replaced-by-new:0"}},
-		{Node: model.Node{ID: "new", Cluster: "10.0.0.2:7000"}}, // Its name isn't known yet.
+		{ID: "healthy", Name: "n1", Cluster: "10.0.0.1:7000"},
+		{ID: "dead", Name: "n2", Cluster: "replaced-by-new:0"},
+		{ID: "new", Cluster: "10.0.0.2:7000"}, // Its name isn't known yet.
 	}
 
 	for situation, known := range map[string][]health.Member{"after": members, "before": members[:2]} {

@@ -39,10 +39,11 @@ func (u inUse) list(context.Context) ([]client.InUseList, error) {
 
 func (u inUse) describe(list images.InUseList) client.InUseList {
 	described := client.InUseList{
-		InUse:  client.InUse{Name: list.Name, Reported: list.Reported},
-		Owner:  list.Owner,
-		Images: []string{},
-		Old:    list.IsOld(u.access.Now()),
+		Name:     list.Name,
+		Reported: list.Reported,
+		Owner:    list.Owner,
+		Images:   []string{},
+		Old:      list.IsOld(u.access.Now()),
 	}
 
 	for _, ref := range list.References() {

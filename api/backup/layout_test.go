@@ -116,8 +116,10 @@ func TestLayoutHasReferrers(t *testing.T) {
 	// Each manifest refers to the one before it, and only the first one has a tag.
 	var chain []v1.Descriptor
 	for i := range 3 {
-		index := v1.Index{MediaType: oci.TypeOCIIndex, Manifests: []v1.Descriptor{}}
-		index.SchemaVersion = 2
+		index := v1.Index{
+			MediaType: oci.TypeOCIIndex, Manifests: []v1.Descriptor{},
+			SchemaVersion: 2,
+		}
 		put := fsm.PutManifest{Repo: "a", MediaType: oci.TypeOCIIndex, Tags: []oci.Tag{"1"}}
 		if i > 0 {
 			index.Subject = &chain[i-1]

@@ -73,12 +73,13 @@ func (t *Target) RestoreRepositories(
 	}
 
 	result, copyErr := transfer.Copy(ctx, source, to, transfer.Options{
-		Selection: transfer.Selection{Patterns: []string{patternText}, As: newName},
-		Thorough:  true,
-		Partial:   transfer.WithoutLayers, // A pull-through cache has only what clients have pulled.
-		Holders:   source.holders,
-		Approve:   t.Approve,
-		Progress:  func(r transfer.Result) { progress(int64(r.Fraction()*float64(totalBytes)), totalBytes) },
+		Patterns: []string{patternText},
+		As:       newName,
+		Thorough: true,
+		Partial:  transfer.WithoutLayers, // A pull-through cache has only what clients have pulled.
+		Holders:  source.holders,
+		Approve:  t.Approve,
+		Progress: func(r transfer.Result) { progress(int64(r.Fraction()*float64(totalBytes)), totalBytes) },
 	})
 
 	restored, imageErr := summarize(result, len(names))

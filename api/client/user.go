@@ -1,6 +1,9 @@
 package client
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // UserRequest describes a user to add. Set exactly one of `password`, `hash` and `provider`.
 type UserRequest struct {
@@ -108,12 +111,13 @@ type RobotRequest struct {
 }
 
 func (r RobotRequest) target() string {
-	summary := r.Name
+	var summary strings.Builder
+	summary.WriteString(r.Name)
 	for _, g := range r.Grants {
-		summary += " " + g.Right + ":" + g.Pattern
+		summary.WriteString(" " + g.Right + ":" + g.Pattern)
 	}
 
-	return summarize(summary,
+	return summarize(summary.String(),
 		Setting{Name: "namespace", Field: &r.Namespace},
 		Setting{Name: "expires", Field: &r.TTL},
 		Setting{Name: "no-secret", Field: &r.NoSecret},

@@ -37,7 +37,10 @@ func (p accountPage) account(r *http.Request, s *httpguard.Session) (html.Body, 
 
 	isTooLong := func(days int) bool { return days > user.MaxTokenDays }
 	page := html.Account{
-		Subject:   html.Subject{Name: user.Name, Provider: user.Provider, Groups: user.Groups, Tokens: user.Tokens},
+		Name:      user.Name,
+		Provider:  user.Provider,
+		Groups:    user.Groups,
+		Tokens:    user.Tokens,
 		Lifetimes: slices.DeleteFunc([]int{7, 30, 90, 365}, isTooLong),
 		MayChange: s.Stale == nil,
 	}

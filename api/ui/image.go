@@ -109,16 +109,14 @@ func (im imageViews) resolve(s *httpguard.Session, ref reference) (digest.Digest
 func (im imageViews) heading(s *httpguard.Session, ref reference, info fsm.ManifestInfo) html.Image {
 	isRequestedTag := func(name string) bool { return name == string(ref.tag) }
 	page := html.Image{
-		Tag: html.Tag{
-			Repository: string(ref.repo),
-			Digest:     info.Digest.String(),
-			Aliases:    slices.DeleteFunc(im.Catalog.ListedNames(ref.repo, info.Digest), isRequestedTag),
-			Pushed:     info.Created,
-			By:         info.By,
-		},
-		Reference: "@" + info.Digest.String(),
-		MayTag:    im.mayTag(s, ref.repo),
-		MayPurge:  s.Stale == nil && s.MayAdmin(ref.repo),
+		Repository: string(ref.repo),
+		Digest:     info.Digest.String(),
+		Aliases:    slices.DeleteFunc(im.Catalog.ListedNames(ref.repo, info.Digest), isRequestedTag),
+		Pushed:     info.Created,
+		By:         info.By,
+		Reference:  "@" + info.Digest.String(),
+		MayTag:     im.mayTag(s, ref.repo),
+		MayPurge:   s.Stale == nil && s.MayAdmin(ref.repo),
 	}
 	if ref.digest != "" {
 		// An imported image is as old as its oldest tag.

@@ -99,12 +99,12 @@ func (p namespacePage) accessTab(r *http.Request, s *httpguard.Session) (html.Bo
 		return nil, err
 	}
 
-	tab := html.NamespaceAccess{Access: html.Access{
+	tab := html.NamespaceAccess{
 		MayChange:  s.Stale == nil,
 		Kind:       string(auth.KindRobot),
 		Rights:     offeredRights(false),
 		TrustRules: slices.DeleteFunc(rules, func(rule html.TrustRule) bool { return !p.includes(rule.Namespace) }),
-	}}
+	}
 
 	covering := p.coveringPatterns()
 	for _, subject := range subjects {

@@ -199,7 +199,10 @@ func (l *repositoryList) matchingNames(ctx context.Context, namespace pattern.Na
 func (l *repositoryList) entry(repo fsm.ListedRepo) *listEntry {
 	entry := &listEntry{
 		name:   string(repo.Name),
-		Totals: html.Totals{Count: 1, Tags: repo.Tags, Bytes: repo.Bytes, Pushed: repo.LastPush},
+		Count:  1,
+		Tags:   repo.Tags,
+		Bytes:  repo.Bytes,
+		Pushed: repo.LastPush,
 	}
 
 	// A repository keeps the name of an upstream that has been removed, as it is after a migration.

@@ -93,7 +93,7 @@ func TestStrandedCountsAllBlobsAndNamesThree(t *testing.T) {
 // All nodes must rank equal scores alike, or they would disagree about a blob's holders.
 func TestTheLowerIDWinsATie(t *testing.T) {
 	tied := func(id model.NodeID) scored {
-		return scored{&node{Node: model.Node{ID: id}}, score{weight: 1, minusLog: 1}}
+		return scored{&node{ID: id}, score{weight: 1, minusLog: 1}}
 	}
 
 	if a, b := tied("a"), tied("b"); !a.beats(b) || b.beats(a) || a.beats(a) {

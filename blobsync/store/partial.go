@@ -56,7 +56,8 @@ func (ps *Partials) New(d digest.Digest, size int64) (*Partial, error) {
 	}
 
 	p := &Partial{
-		appender: appender{s: ps.s, f: f},
+		s:        ps.s,
+		f:        f,
 		d:        d,
 		blobSize: size,
 		found:    found,

@@ -326,7 +326,6 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 			return was
 		}
 
-		var damaged *DamagedError
 		f, err = s.Open(d) // For a small blob, Open already finds the damage.
 		if err == nil {
 			var got []byte
@@ -338,7 +337,7 @@ func TestSilentDamageIsFoundInTheMiddle(t *testing.T) {
 			}
 		}
 
-		if !errors.As(err, &damaged) {
+		if _, ok := errors.AsType[*DamagedError](err); !ok {
 			t.Errorf("reading a damaged blob of %d bytes = %v, want a DamagedError", size, err)
 		}
 		if _, err := s.Stat(d); !errors.Is(err, ErrUnknown) {

@@ -141,7 +141,8 @@ func (t *Tailed) New(upload UploadState) (*TailedFile, error) {
 	}
 
 	f := &TailedFile{
-		appender:  appender{s: t.s, f: file},
+		s:         t.s,
+		f:         file,
 		name:      upload.Name,
 		algorithm: upload.Algorithm,
 		hash:      newHasher(upload.Algorithm),

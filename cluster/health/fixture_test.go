@@ -103,8 +103,8 @@ func addNode(t *testing.T, s *Status, word string) {
 
 	name, marks, _ := strings.Cut(word, ":")
 	n := NodeStatus{
-		Member:       Member{Node: model.Node{ID: model.NodeID(name), Capacity: nodeRoom, Votes: true}},
-		Stats:        Stats{Blobs: 1, Room: nodeRoom},
+		ID: model.NodeID(name), Capacity: nodeRoom, Votes: true,
+		Blobs: 1, Room: nodeRoom,
 		AppliedIndex: newestIndex,
 		Answers:      true,
 		Fit:          true,

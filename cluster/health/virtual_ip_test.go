@@ -33,7 +33,7 @@ func TestStatusReportsVirtualIPUnlessOneNodeHoldsIt(t *testing.T) {
 	} {
 		var status Status
 		for i, kind := range strings.Fields(nodes) {
-			n := NodeStatus{Answers: kind != "down", Stats: Stats{VirtualIPs: reports[kind]}}
+			n := NodeStatus{Answers: kind != "down", VirtualIPs: reports[kind]}
 			n.Name = fmt.Sprint("n", i+1)
 			status.Nodes = append(status.Nodes, n)
 		}

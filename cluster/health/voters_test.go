@@ -299,7 +299,7 @@ func TestRecordDecidesTheTraitsOfAMember(t *testing.T) {
 	storage.AddRecord(model.Node{Capacity: 1, Zone: "a", Cluster: "a:7000", Away: true, Draining: true})
 	cache.AddRecord(model.Node{NonVoter: true})
 
-	want := Observation{Traits: Traits{Zone: "a"}, LastAddress: "a:7000", Recorded: true, Away: true, Draining: true}
+	want := Observation{Zone: "a", LastAddress: "a:7000", Recorded: true, Away: true, Draining: true}
 	if storage != want {
 		t.Errorf("the observation of a storage node = %+v, want %+v", storage, want)
 	}

@@ -77,14 +77,12 @@ func (s *stats) count(hit bool, bytes int64) {
 
 func (s *stats) activity() Activity {
 	return Activity{
-		Contact:   s.Contact(),
-		RateLimit: s.RateLimit(),
-		Counters: Counters{
-			Hits:         s.hits.Load(),
-			Misses:       s.misses.Load(),
-			HitBytes:     s.hitBytes.Load(),
-			FetchedBytes: s.FetchedBytes(),
-			Fallbacks:    s.fallbacks.Load(),
-		},
+		Contact:      s.Contact(),
+		RateLimit:    s.RateLimit(),
+		Hits:         s.hits.Load(),
+		Misses:       s.misses.Load(),
+		HitBytes:     s.hitBytes.Load(),
+		FetchedBytes: s.FetchedBytes(),
+		Fallbacks:    s.fallbacks.Load(),
 	}
 }

@@ -111,7 +111,7 @@ func (r *Repository) find(ctx context.Context, caller propose.Caller, ref images
 func (r *Repository) describeNew(ctx context.Context, caller propose.Caller, result resolution) (Found, error) {
 	if !result.Stored {
 		info := fsm.ManifestInfo{Digest: result.Digest, MediaType: result.MediaType, Size: result.Size}
-		return Found{Resolved: images.Resolved{ManifestInfo: info}}, nil
+		return Found{ManifestInfo: info}, nil
 	}
 
 	stored, err := r.m.cfg.Images.Manifests.Find(ctx, caller, images.Reference{Repo: r.name, Digest: result.Digest})

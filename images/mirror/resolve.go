@@ -177,7 +177,7 @@ func (r *Repository) followTag(ctx context.Context, move tagMove, latest resolut
 		return r.newResolution(remote.Manifest{}, err)
 	}
 
-	result := resolution{Manifest: remote.Manifest{Digest: allowed.image}, Stored: true, TTL: latest.TTL}
+	result := resolution{Digest: allowed.image, Stored: true, TTL: latest.TTL}
 	switch {
 	case allowed.delay > 0:
 		result.TTL = min(latest.TTL, allowed.delay)

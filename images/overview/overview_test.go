@@ -9,7 +9,7 @@ import (
 
 func TestOverviewKeepsCountsBeyondItsMemoryLimit(t *testing.T) {
 	overview := New(nil, &images.Images{}, nil)
-	scan := &countedScan{ScanState: ScanState{Counts: report.Counts{report.Critical: 1}}}
+	scan := &countedScan{Counts: report.Counts{report.Critical: 1}}
 	overview.index(scan, []report.Result{{Finding: &report.Finding{ID: "GHSA-1", Aliases: []string{"CVE-1"}}}})
 
 	counted := &countedRepo{images: []countedImage{{scan: scan.within(2)}, {scan: scan.within(1)}}}

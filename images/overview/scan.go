@@ -107,16 +107,14 @@ func (o *Overview) readScan(ctx context.Context, repo oci.Repo, d digest.Digest)
 	scans := summary.OfKind(report.KindScan)
 	_, caveats := summary.Verdict()
 	scan := &countedScan{
-		ScanState: ScanState{
-			Counts:       summary.Counts,
-			Scanned:      summary.Scanned,
-			Unreadable:   !summary.IsComplete(),
-			Weaknesses:   summary.Weaknesses,
-			Incomplete:   len(caveats) > 0,
-			HasDismissed: len(summary.Dismissed) > 0,
-		},
-		pending: summary.IsPending(),
-		expires: summary.Expires,
+		Counts:       summary.Counts,
+		Scanned:      summary.Scanned,
+		Unreadable:   !summary.IsComplete(),
+		Weaknesses:   summary.Weaknesses,
+		Incomplete:   len(caveats) > 0,
+		HasDismissed: len(summary.Dismissed) > 0,
+		pending:      summary.IsPending(),
+		expires:      summary.Expires,
 	}
 	if i := slices.IndexFunc(scans, func(s *report.Attached) bool { return s.FromPierScan }); i >= 0 {
 		scan.byScanner = scans[i].Created

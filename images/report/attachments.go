@@ -124,7 +124,7 @@ func (w *walk) outline() []Summary {
 	}
 
 	if len(members) == 0 {
-		members = []inspect.Entry{{Descriptor: oci.Descriptor{Digest: w.image}}}
+		members = []inspect.Entry{{Digest: w.image}}
 	}
 
 	var summaries []Summary

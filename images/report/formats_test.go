@@ -147,22 +147,22 @@ func TestTrivyPackagesHaveFullVersions(t *testing.T) {
 func TestParseExtractsVEXStatements(t *testing.T) {
 	day := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
 	pkg := Component{ID: "pkg:npm/a@1"}
-	app := Product{Component: Component{ID: "pkg:oci/app"}, Subcomponents: []Component{pkg}}
+	app := Product{ID: "pkg:oci/app", Subcomponents: []Component{pkg}}
 
 	for document, want := range map[string][]Statement{
 		openVEXSample: {{
 			ID: "CVE-2026-1", Aliases: []string{"GO-2026-1"}, Status: StatusNotAffected, Author: "Ann", Time: day,
-			Reason: "component not present: Removed.", Products: []Product{{Component: Component{ID: "sha256:ab"}}, app},
+			Reason: "component not present: Removed.", Products: []Product{{ID: "sha256:ab"}, app},
 		}},
 		oldOpenVEXSample: {{ID: "CVE-2026-1", Status: StatusAffected, Time: day, Products: []Product{app}}},
 		cycloneDXVEXSample: {
 			{
 				ID: "CVE-2026-1", Status: StatusFixed, Author: "Ann", Time: day,
-				Products: []Product{{Component: pkg}, {Component: Component{ID: "b", Version: "2"}}},
+				Products: []Product{{Component: pkg}, {ID: "b", Version: "2"}},
 			},
 			{
 				ID: "CVE-2026-2", Status: StatusAffected, Author: "Ann", Time: day,
-				Products: []Product{{Component: Component{ID: "app", Name: "/app"}}},
+				Products: []Product{{ID: "app", Name: "/app"}},
 			},
 		},
 	} {

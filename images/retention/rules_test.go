@@ -95,8 +95,8 @@ func TestOnlyImportedTagsWithTheSameDateShareAPlace(t *testing.T) {
 		{"pushed at the same time", now, now, "delete: not the newest image"},
 	} {
 		repo := repositoryOf(
-			NewTag(fsm.TagInfo{Tag: "a", Move: fsm.Move{Digest: "a", Time: now}, Pushed: test.first}),
-			NewTag(fsm.TagInfo{Tag: "b", Move: fsm.Move{Digest: "b", Time: now}, Pushed: test.second}),
+			NewTag(fsm.TagInfo{Tag: "a", Digest: "a", Time: now, Pushed: test.first}),
+			NewTag(fsm.TagInfo{Tag: "b", Digest: "b", Time: now, Pushed: test.second}),
 		)
 
 		if got := lastVerdict(repo, fsm.Policy{KeepLast: 1}); got != test.want {

@@ -20,7 +20,7 @@ type versionedTag struct {
 // asVersion reports whether a tag is a version number.
 func asVersion(tag Tag) (versionedTag, bool) {
 	version, isVersion := oci.ParseVersion(tag.Tag)
-	return versionedTag{TagAt: fsm.TagAt{Tag: tag.Tag, Digest: tag.Digest}, version: version}, isVersion
+	return versionedTag{Tag: tag.Tag, Digest: tag.Digest, version: version}, isVersion
 }
 
 // isAbove reports whether t has a higher version than other. It is always true if other is the zero value.

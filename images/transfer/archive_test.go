@@ -136,8 +136,8 @@ func TestLargeListSurvivesARoundTrip(t *testing.T) {
 
 	origins := map[digest.Digest]origin{d: {Bundle: "monday.tar", Repositories: []string{"app"}}}
 	want := bundleList{
-		Version:      listVersion,
-		delivery:     delivery{Name: "tuesday.tar", Changes: imageSet{"app": {{Tag: "2", Digest: d}}}},
+		Version: listVersion,
+		Name:    "tuesday.tar", Changes: imageSet{"app": {{Tag: "2", Digest: d}}},
 		Previous:     &delivery{Name: "monday.tar", Changes: imageSet{"app": {{Tag: "1", Digest: d}}}},
 		Borrowed:     origins,
 		Repositories: map[string]delivered{"app": repo},
@@ -183,8 +183,8 @@ func TestStreamedListKeepsItsFormat(t *testing.T) {
 	images := []Image{{Tag: "1", Digest: d}}
 	content := delivered{Tags: map[string]digest.Digest{"1": d}, Manifests: []digest.Digest{d}}
 	monday := bundleList{
-		Version:      listVersion,
-		delivery:     delivery{Name: "monday.tar", Changes: imageSet{"old": images}},
+		Version: listVersion,
+		Name:    "monday.tar", Changes: imageSet{"old": images},
 		Repositories: map[string]delivered{"old": content},
 		Blobs:        map[digest.Digest]origin{config: {Bundle: "monday.tar", Repositories: []string{"old"}}},
 	}
@@ -214,8 +214,8 @@ func TestStreamedListKeepsItsFormat(t *testing.T) {
 	must(t, err)
 
 	want, err := json.Marshal(bundleList{
-		Version:      listVersion,
-		delivery:     delivery{Name: "dry-run.tar", Changes: imageSet{"new": images}},
+		Version: listVersion,
+		Name:    "dry-run.tar", Changes: imageSet{"new": images},
 		Previous:     &monday.delivery,
 		Borrowed:     monday.Blobs,
 		Repositories: map[string]delivered{"new": content, "old": content},

@@ -84,8 +84,9 @@ func Export(ctx context.Context, from Cluster, file string, o ExportOptions) (Ex
 func fillBundle(ctx context.Context, from Cluster, w *bundleWriter, o ExportOptions) (Exported, error) {
 	source := incrementalSource{clusterSource: clusterSource{from}, earlier: w.earlier.blobs}
 	result, err := Copy(ctx, source, w, Options{
-		Selection: Selection{Patterns: o.Patterns, Digests: o.Digests},
-		Partial:   WithoutManifests,
+		Patterns: o.Patterns,
+		Digests:  o.Digests,
+		Partial:  WithoutManifests,
 		// Most untagged images have been deleted or replaced, and shouldn't leave the site.
 		SkipUntagged: true,
 		Replace:      true,

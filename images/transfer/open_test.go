@@ -35,7 +35,7 @@ func FuzzImport(f *testing.F) {
 		}
 
 		if source, err := detect(t.Context(), a, OpenOptions{FullNames: len(data)%2 == 0}); err == nil {
-			o := ImportOptions{Options: Options{DryRun: true}, AnyOrder: len(data)%3 > 0}
+			o := ImportOptions{DryRun: true, AnyOrder: len(data)%3 > 0}
 			_, _ = Import(t.Context(), source, emptyRegistry{}, o)
 		}
 	})

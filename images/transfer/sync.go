@@ -8,7 +8,6 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/semaphore"
 
-	"pier/internal/model"
 	"pier/internal/oci"
 )
 
@@ -125,7 +124,7 @@ func (s syncer) copyTagged(ctx context.Context, w *walk, image Image) (tagChange
 		return tagChange{}, err
 	}
 
-	change := tagChange{ManifestPush: model.ManifestPush{Tag: image.Tag, Digest: next, Replaces: current}}
+	change := tagChange{Tag: image.Tag, Digest: next, Replaces: current}
 	return change, s.copyPlatformsInUse(ctx, w, change)
 }
 

@@ -265,9 +265,13 @@ func (c *collection) add(e fsm.Event) bool {
 // collect waits for the events that will share a chat message with first, which follows the position. It returns the
 // message, and the sequence number of the last event that it has dealt with. Call it only for an event with findings.
 func (s *Sender) collect(ctx context.Context, r *receiver, first fsm.Event, position *Position) (message, uint64) {
-	c := collection{memory: &r.memory, through: first.Sequence, due: time.Now().Add(maxHold)}
-	c.shortest = r.memory.beginMessage(time.Now())
-	c.roundup = newRoundup()
+	c := collection{
+		memory:   &r.memory,
+		through:  first.Sequence,
+		due:      time.Now().Add(maxHold),
+		shortest: r.memory.beginMessage(time.Now()),
+		roundup:  newRoundup(),
+	}
 	c.add(first)
 
 	for ctx.Err() == nil && time.Now().Before(c.due) && c.through-first.Sequence < maxHeldSpan {

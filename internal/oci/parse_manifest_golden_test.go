@@ -22,8 +22,8 @@ func TestParsingStaysTheSame(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	entries := strings.Split(strings.TrimSpace(string(data)), "\n\n")
-	for _, entry := range entries {
+	entries := strings.SplitSeq(strings.TrimSpace(string(data)), "\n\n")
+	for entry := range entries {
 		lines := append(strings.Split(entry, "\n"), "")[:4]
 		mediaType, typeErr := strconv.Unquote(lines[1])
 		body, bodyErr := strconv.Unquote(lines[2])

@@ -6,7 +6,7 @@ import (
 )
 
 func TestPatternsThatMatchNoTagAreRefused(t *testing.T) {
-	for _, text := range strings.Fields(`* ? v* *-rc *.* v[0-9]* [^a]* 1\.2 [\]a] _x`) {
+	for text := range strings.FieldsSeq(`* ? v* *-rc *.* v[0-9]* [^a]* 1\.2 [\]a] _x`) {
 		if err := CheckTag(text); err != nil {
 			t.Error(err)
 		}
@@ -33,7 +33,7 @@ func TestGlobsThatLookLikeRegularExpressionsGetAWarning(t *testing.T) {
 		}
 	}
 
-	for _, text := range strings.Fields(`v* 1.* v1.* v*.* v[0-9].* *-rc.* v[.]*`) {
+	for text := range strings.FieldsSeq(`v* 1.* v1.* v*.* v[0-9].* *-rc.* v[.]*`) {
 		if warning := TagWarning(text); warning != "" {
 			t.Errorf("TagWarning(%s) = %q, want no warning", text, warning)
 		}

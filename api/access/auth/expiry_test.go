@@ -16,8 +16,8 @@ func TestCallersAreWarnedOfTheCredentialsThatTheyUsed(t *testing.T) {
 		{Name: "lasting", Kind: KindRobot, Expires: now.Add(14 * day)},
 		{Name: "rotated", Kind: KindRobot, Secrets: make([]Secret, 2)},
 		{Name: "alice", Kind: KindUser, Tokens: []PersonalToken{
-			{Name: "laptop", Secret: Secret{ID: "1", Expires: soon}},
-			{Name: "server", Secret: Secret{ID: "2", Expires: now.Add(30 * day)}},
+			{Name: "laptop", ID: "1", Expires: soon},
+			{Name: "server", ID: "2", Expires: now.Add(30 * day)},
 		}},
 	}, nil)
 

@@ -264,7 +264,9 @@ func convertPrincipal(stored fsm.Principal) auth.Principal {
 
 	for _, token := range stored.Tokens {
 		principal.Tokens = append(principal.Tokens, auth.PersonalToken{
-			Secret:       auth.Secret{ID: token.ID, Hash: token.Hash, Expires: fsm.FromMillis(token.Expires)},
+			ID:           token.ID,
+			Hash:         token.Hash,
+			Expires:      fsm.FromMillis(token.Expires),
 			Name:         token.Name,
 			ReadOnly:     token.ReadOnly,
 			Groups:       token.Groups,

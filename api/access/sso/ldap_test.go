@@ -207,7 +207,7 @@ func TestUnreachableServersBackOff(t *testing.T) {
 		l := minimalLDAP()
 		l.URLs, l.Insecure = []string{silent, silent}, true
 		p := &Providers{Dial: lan.DialContext}
-		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		p.Set([]Provider{{Name: "corp", LDAP: &l, Generation: 1}})
 
 		if _, err := p.Check(t.Context(), "", "alice", ""); !errors.Is(err, auth.ErrWrongLogin) || count() != 0 {
 			t.Errorf("login with an empty password: %v, after %d connections, want ErrWrongLogin without connecting",
@@ -225,13 +225,13 @@ func TestUnreachableServersBackOff(t *testing.T) {
 		}
 
 		// Setting the same configuration again doesn't end the backoff.
-		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		p.Set([]Provider{{Name: "corp", LDAP: &l, Generation: 1}})
 		_, _ = p.Check(t.Context(), "", "alice", "x")
 		if n := count(); n != 2 {
 			t.Errorf("%d connections after the same settings again, want still 2", n)
 		}
 
-		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 2}})
+		p.Set([]Provider{{Name: "corp", LDAP: &l, Generation: 2}})
 		_, _ = p.Check(t.Context(), "", "alice", "x")
 		if n := count(); n != 4 {
 			t.Errorf("%d connections after new settings, want 4", n)
@@ -248,7 +248,7 @@ func TestLoginFailsOverPastHangingServers(t *testing.T) {
 		live, _ := lan.startLDAPServer(nil)
 		l.URLs = append(slices.Repeat([]string{lan.server(hang)}, 4), live)
 		p := &Providers{Dial: lan.DialContext}
-		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		p.Set([]Provider{{Name: "corp", LDAP: &l, Generation: 1}})
 
 		for range 2 { // each login has time for three servers, and begins one server later
 			if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
@@ -276,8 +276,8 @@ func TestUnreachableProviderIsNotSkipped(t *testing.T) {
 		})}
 		p := &Providers{Dial: lan.DialContext}
 		p.Set([]Provider{
-			{Provider: client.Provider{Name: "a", OIDC: &second}}, {Provider: client.Provider{Name: "b", LDAP: &first}},
-			{Provider: client.Provider{Name: "c", LDAP: &later}},
+			{Name: "a", OIDC: &second}, {Name: "b", LDAP: &first},
+			{Name: "c", LDAP: &later},
 		})
 
 		if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
@@ -374,7 +374,7 @@ func TestInconclusiveAnswerCausesNoBackoff(t *testing.T) {
 				l.URLs = append(others, url)
 
 				p := &Providers{Dial: lan.DialContext}
-				p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+				p.Set([]Provider{{Name: "corp", LDAP: &l, Generation: 1}})
 
 				for range 2 {
 					if _, err := p.Check(t.Context(), "", "alice", "x"); !errors.Is(err, auth.ErrNoAnswer) {
@@ -399,7 +399,7 @@ func TestInvalidPasswordsAreNotSent(t *testing.T) {
 		url, binds := lan.startLDAPServer(nil)
 		l.URLs = []string{url}
 		p := &Providers{Dial: lan.DialContext}
-		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		p.Set([]Provider{{Name: "corp", LDAP: &l, Generation: 1}})
 
 		if c, err := p.Check(t.Context(), "", "alice", "x"); err != nil || c.Name != "alice" {
 			t.Fatalf("login with a valid password = %+v, %v, want alice", c, err)
@@ -436,7 +436,7 @@ func TestProviderReportHasNoControlCharacters(t *testing.T) {
 		url, _ := lan.startLDAPServer(nil)
 		l.URLs = []string{url}
 		p := &Providers{Dial: lan.DialContext}
-		p.Set([]Provider{{Provider: client.Provider{Name: "corp", LDAP: &l}, Generation: 1}})
+		p.Set([]Provider{{Name: "corp", LDAP: &l, Generation: 1}})
 		report, ok := p.Try(t.Context(), client.ProviderTest{Name: "corp", User: "alice", LookupOnly: true})
 		said := strings.Join(report.Steps, "")
 		if !ok || !report.OK || !strings.Contains(said, "[2Jpeople") || strings.ContainsAny(said, "\x1b\r\n") {

@@ -87,7 +87,7 @@ func TestBothFlowsWorkWithEitherWayOfSendingTheSecret(t *testing.T) {
 			issuers := lan.newIssuers()
 
 			settings := &client.OIDC{Issuer: issuer.url, Insecure: true, ClientID: "pier", ClientSecret: "secret"}
-			provider := Provider{Provider: client.Provider{Name: "corp", OIDC: settings}}
+			provider := Provider{Name: "corp", OIDC: settings}
 
 			device, err := issuers.StartDevice(t.Context(), provider)
 			if err != nil {

@@ -9,9 +9,11 @@ import (
 
 // A discovery document must not lead a namespace's trust rule to a host that administrators haven't allowed.
 func TestNamespaceFetchesKeysOnlyFromAllowedHosts(t *testing.T) {
-	rule := Rule{Hosts: []string{"gitlab.lan"}}
-	rule.Issuer = "https://gitlab.lan"
-	rule.Namespace = "team"
+	rule := Rule{
+		Hosts:     []string{"gitlab.lan"},
+		Issuer:    "https://gitlab.lan",
+		Namespace: "team",
+	}
 
 	issuers := NewIssuers(time.Now)
 	issuers.Dial = func(_ context.Context, _, address string) (net.Conn, error) {

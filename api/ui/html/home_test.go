@@ -20,8 +20,8 @@ func TestListsSayNoFindingsOnlyIfThatIsCertain(t *testing.T) {
 		"a scan failed":  {Scanned: 2, Failed: 1},
 		"still counting": {Scanned: 2, Counting: true},
 	} {
-		list := Repositories{Rows: []Repository{{Name: "app", Totals: Totals{Images: counts}}}}
-		page, err := renderer.Render(Frame{Preferences: Preferences{Language: "en"}}, list)
+		list := Repositories{Rows: []Repository{{Name: "app", Images: counts}}}
+		page, err := renderer.Render(Frame{Language: "en"}, list)
 		if err != nil {
 			t.Fatal(err)
 		}

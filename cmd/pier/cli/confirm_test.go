@@ -32,7 +32,7 @@ func TestDestructiveCommandNeedsYesFlagWithoutTerminal(t *testing.T) {
 		cmd.SetOut(&out)
 		cmd.SetErr(&out)
 
-		s := &Session{Output: Output{Cmd: cmd}, confirmation: test.flags, Server: "hub"}
+		s := &Session{Cmd: cmd, confirmation: test.flags, Server: "hub"}
 		proceeds, err := s.Confirm(test.effect)
 		code, _ := ExitStatus(t.Context(), err)
 

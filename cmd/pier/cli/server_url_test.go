@@ -33,7 +33,7 @@ func TestBareHostPrefersHTTPSAndFallsBackOnLoopback(t *testing.T) {
 		cmd := &cobra.Command{}
 		cmd.SetContext(t.Context())
 
-		s := &Session{Output: Output{Cmd: cmd}, Server: test.host}
+		s := &Session{Cmd: cmd, Server: test.host}
 		if err := s.prepareServer(); err != nil || s.Server != test.want+"://"+test.host {
 			t.Errorf("%s: server URL = %s, %v, want the scheme %s", test.name, s.Server, err, test.want)
 		}

@@ -86,12 +86,12 @@ func (t *table) fit(limit int) bool {
 
 func (t *table) print(w io.Writer) {
 	for _, row := range t.rows {
-		line := ""
+		var line strings.Builder
 		for i, cell := range row {
 			if width := t.widths[i]; width > 0 {
-				line += text.Pad(text.Snip(cell, width-columnGap, "…"), width, ' ')
+				line.WriteString(text.Pad(text.Snip(cell, width-columnGap, "…"), width, ' '))
 			}
 		}
-		fmt.Fprintln(w, strings.TrimRight(line, " "))
+		fmt.Fprintln(w, strings.TrimRight(line.String(), " "))
 	}
 }

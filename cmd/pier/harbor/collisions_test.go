@@ -100,7 +100,7 @@ func TestOnlyContentThatHarborLacksCollides(t *testing.T) {
 func TestDeletedRepositoryCollides(t *testing.T) {
 	c := &comparison{translation: newTranslation(nil), withTrash: []string{"other/app", "pay/ledger"}}
 
-	err := c.compareRepositories(t.Context(), &namespace{project: project{Name: "pay"}, file: &apply.File{}})
+	err := c.compareRepositories(t.Context(), &namespace{Name: "pay", file: &apply.File{}})
 	if err != nil || len(c.Collisions) != 1 || !strings.Contains(c.Collisions[0], "pay/ledger") {
 		t.Errorf("collisions = %q (%v), want only pay/ledger", c.Collisions, err)
 	}
@@ -110,7 +110,7 @@ func TestProjectCollidesWithAnUpstreamUnderItsName(t *testing.T) {
 	for prefix, want := range map[string]int{"pay": 1, "pay/vendor": 1, "payments": 0} {
 		c := &comparison{translation: newTranslation(nil)}
 		c.upstreams = []client.Upstream{{Name: "vendor.lan", Settings: client.UpstreamSettings{"as": prefix}}}
-		c.compareUpstreams(t.Context(), &namespace{project: project{Name: "pay"}})
+		c.compareUpstreams(t.Context(), &namespace{Name: "pay"})
 
 		if len(c.Collisions) != want {
 			t.Errorf("collisions of pay with an upstream at %s = %q, want %d", prefix, c.Collisions, want)

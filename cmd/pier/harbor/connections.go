@@ -76,10 +76,13 @@ func (t *translation) addWebhook(file *apply.File, p project, h hook) {
 		name := t.claim(stem, h.ID)
 		t.WebhookHosts[name] = host
 
-		entry := apply.Webhook{Name: name, URLFile: t.addSecret(name+".url", target.Address)}
-		entry.SecretFile = t.addSecret(name+".header", target.AuthHeader)
-		entry.Registry = t.client.Name().Host()
-		entry.Repositories = []string{p.pattern()}
+		entry := apply.Webhook{
+			Name:         name,
+			URLFile:      t.addSecret(name+".url", target.Address),
+			SecretFile:   t.addSecret(name+".header", target.AuthHeader),
+			Registry:     t.client.Name().Host(),
+			Repositories: []string{p.pattern()},
+		}
 
 		if slices.Contains(types, fsm.EventVulnerable) {
 			entry.Types = types

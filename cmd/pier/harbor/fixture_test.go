@@ -104,7 +104,7 @@ func (m *migration) importImages(dryRun bool, patterns ...string) (transfer.Resu
 	m.Must(err)
 	defer func() { m.Must(source.Close()) }()
 
-	options := transfer.Options{DryRun: dryRun, Selection: transfer.Selection{Patterns: patterns}}
+	options := transfer.Options{DryRun: dryRun, Patterns: patterns}
 	return transfer.Copy(m.T.Context(), source, m.Nodes[0].Control(), options)
 }
 

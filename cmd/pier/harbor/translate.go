@@ -245,8 +245,11 @@ func (t *translation) addAllowlist(file *apply.File, p project) {
 		source = p.Allowlist
 	}
 
-	entry := client.AllowlistEntry{Reason: "from Harbor", Expires: formatTime(source.ExpiresAt)}
-	entry.Pattern = p.pattern()
+	entry := client.AllowlistEntry{
+		Reason:  "from Harbor",
+		Expires: formatTime(source.ExpiresAt),
+		Pattern: p.pattern(),
+	}
 	if source.ExpiresAt <= 0 {
 		entry.Reason = "from Harbor, where it never expired"
 		entry.Expires = time.Now().AddDate(1, 0, 0).Format(time.DateOnly)

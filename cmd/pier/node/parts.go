@@ -16,7 +16,6 @@ import (
 	"pier/api"
 	"pier/api/access/auth"
 	"pier/api/access/httpguard"
-	"pier/api/admin"
 	"pier/api/audit"
 	"pier/api/certs"
 	"pier/api/certs/acme"
@@ -137,28 +136,26 @@ func (p *parts) clusterConfig(n *Node, secrets transport.Secrets, peers http.Han
 func (p *parts) apiConfig(n *Node) api.Config {
 	settings := p.cfg.Access
 	cfg := api.Config{
-		Node: p.self(),
-		Options: admin.Options{
-			CA:             p.certs.CA,
-			Doctor:         p.doctor().Examine,
-			WithoutChecks:  p.opts.WithoutChecks,
-			SharedSettings: p.sharedSettings,
-			TrustSettings:  p.trustSettings,
-			Audit:          p.audit,
-			Exposure:       n.Exposure,
-			URL:            n.uiURL(),
-			PublicURL:      publicURL(settings, n.URL()),
-			Webhooks:       p.hooks,
-			Bucket:         p.bucket,
-			Overview:       p.overview,
-		},
-		Access:      p.accessConfig(),
-		CORSOrigins: settings.CORSOrigins,
-		MaxInFlight: p.cfg.MaxInFlight,
-		Resources:   p.opts.Resources,
-		UI:          p.cfg.UI,
-		Certs:       p.certs,
-		Version:     p.opts.Version,
+		Node:           p.self(),
+		CA:             p.certs.CA,
+		Doctor:         p.doctor().Examine,
+		WithoutChecks:  p.opts.WithoutChecks,
+		SharedSettings: p.sharedSettings,
+		TrustSettings:  p.trustSettings,
+		Audit:          p.audit,
+		Exposure:       n.Exposure,
+		URL:            n.uiURL(),
+		PublicURL:      publicURL(settings, n.URL()),
+		Webhooks:       p.hooks,
+		Bucket:         p.bucket,
+		Overview:       p.overview,
+		Access:         p.accessConfig(),
+		CORSOrigins:    settings.CORSOrigins,
+		MaxInFlight:    p.cfg.MaxInFlight,
+		Resources:      p.opts.Resources,
+		UI:             p.cfg.UI,
+		Certs:          p.certs,
+		Version:        p.opts.Version,
 
 		Ready:         p.ready,
 		CheckLease:    p.cluster.CheckLease,
@@ -194,19 +191,17 @@ func (p *parts) accessConfig() httpguard.Config {
 	settings := p.cfg.Access
 
 	return httpguard.Config{
-		Network: httpguard.Network{
-			PublicURL:    settings.PublicURL,
-			Proxies:      settings.Proxies(),
-			Names:        p.cfg.CertificateNames,
-			RequireHTTPS: !settings.InsecureHTTP,
-		},
-		Keys:        p.keys.Load,
-		ClientCerts: p.certs.Clients,
-		Hasher:      p.opts.Hasher,
-		Closed:      p.cfg.StartsClosed(),
-		Now:         p.opts.Clock,
-		Dial:        p.opts.dialer(),
-		TokenTTL:    settings.TokenTTL,
+		PublicURL:    settings.PublicURL,
+		Proxies:      settings.Proxies(),
+		Names:        p.cfg.CertificateNames,
+		RequireHTTPS: !settings.InsecureHTTP,
+		Keys:         p.keys.Load,
+		ClientCerts:  p.certs.Clients,
+		Hasher:       p.opts.Hasher,
+		Closed:       p.cfg.StartsClosed(),
+		Now:          p.opts.Clock,
+		Dial:         p.opts.dialer(),
+		TokenTTL:     settings.TokenTTL,
 	}
 }
 

@@ -126,7 +126,7 @@ func TestStorageNodesInSameSubnetInheritVirtualIP(t *testing.T) {
 		{"virtual-ip=", "127.0.0.100", ""},
 		{"", "2001:db8::100", ""},
 	} {
-		p := &plan{Options: Options{Progress: io.Discard}, values: values(test.given)}
+		p := &plan{Progress: io.Discard, values: values(test.given)}
 		cluster := config.Values{"virtual-ip": test.cluster}
 
 		p.inheritVirtualIP(cluster)

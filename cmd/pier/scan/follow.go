@@ -52,7 +52,8 @@ type backoff struct {
 // credentials or the selection.
 func Follow(ctx context.Context, api *client.Client, o Options) error {
 	f := &follower{
-		runner:   runner{Options: o, api: api},
+		Options:  o,
+		api:      api,
 		pushes:   make(chan client.Event, maxPendingEvents),
 		queue:    newQueue(),
 		backoffs: map[imageKey]backoff{},

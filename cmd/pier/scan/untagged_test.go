@@ -8,8 +8,10 @@ import (
 )
 
 func TestExpiringUntaggedImageGoesAheadOfTheBacklog(t *testing.T) {
-	f := follower{queue: newQueue()}
-	f.Every = 24 * time.Hour
+	f := follower{
+		queue: newQueue(),
+		Every: 24 * time.Hour,
+	}
 	f.enqueue([]client.ScanTarget{{Repository: "prod/app", Digest: "backlog", Tags: []string{"1"}}})
 
 	now := time.Now()

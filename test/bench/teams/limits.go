@@ -57,7 +57,7 @@ func (b *bench) reachLimits() []load {
 			return err
 		}},
 		{"previews a policy", func(c *harness.Client, _ int) error {
-			return post(c, client.TestPolicy, client.PolicyTest{Policy: client.Policy{Pattern: "a/**", KeepLast: 1}})
+			return post(c, client.TestPolicy, client.PolicyTest{Pattern: "a/**", KeepLast: 1})
 		}},
 		{"lists tags in use", func(c *harness.Client, _ int) error {
 			return get(c, "/api/v1/tags?in_use=true&repository=a/wide")

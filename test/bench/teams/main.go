@@ -75,11 +75,11 @@ func newBench(cluster *process.Cluster, duration time.Duration) *bench {
 	check(cluster.Nodes[0].PierWithInput(context.Background(), password, "user", "add", "root", "--password-stdin"))
 
 	urls := cluster.URLs()
-	b := &bench{duration: duration, admin: &harness.Client{Client: ociclient.Client{
+	b := &bench{duration: duration, admin: &harness.Client{
 		BaseURL:     func() string { return urls[rand.IntN(len(urls))] },
 		HTTP:        &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 100}, Timeout: time.Minute},
-		Credentials: ociclient.Basic("root", password),
-	}}}
+		Credentials: ociclient.Basic("root", password)},
+	}
 	// Give the other nodes time to learn of the new user.
 	_ = wait.Sleep(context.Background(), time.Second)
 

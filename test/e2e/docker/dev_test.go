@@ -28,7 +28,7 @@ func interruptChildren(t *testing.T, pid int) {
 	for _, list := range lists {
 		// Ignore the error, because the thread may have exited.
 		children, _ := os.ReadFile(list)
-		for _, child := range strings.Fields(string(children)) {
+		for child := range strings.FieldsSeq(string(children)) {
 			if _, err := try("", nil, "kill", "-INT", child); err != nil {
 				t.Error(err)
 			}

@@ -164,7 +164,7 @@ func TestFirstDirectoryWithTheUserWins(t *testing.T) {
 	a, b := first.provider(), second.provider()
 	p := new(sso.Providers)
 	p.Set([]sso.Provider{
-		{Provider: client.Provider{Name: "a", LDAP: &a}}, {Provider: client.Provider{Name: "b", LDAP: &b}},
+		{Name: "a", LDAP: &a}, {Name: "b", LDAP: &b},
 	})
 
 	for _, x := range []struct{ provider, name, password, from string }{
@@ -276,7 +276,7 @@ func TestBadSettingsAreNotAWrongPassword(t *testing.T) {
 	p := &sso.Providers{Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, s.secured)
 	}}
-	p.Set([]sso.Provider{{Provider: client.Provider{Name: "corp", LDAP: &renamed}}})
+	p.Set([]sso.Provider{{Name: "corp", LDAP: &renamed}})
 
 	_, err := p.Check(t.Context(), "corp", "alice", "alice's password")
 	if _, wrongName := errors.AsType[x509.HostnameError](err); !wrongName || !errors.Is(err, auth.ErrNoAnswer) {

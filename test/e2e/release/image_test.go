@@ -73,7 +73,7 @@ func describe(t *testing.T, image string) string {
 	t.Helper()
 	var text strings.Builder
 	format := "{{with .Config}}"
-	for _, field := range strings.Fields("Env User Volumes ExposedPorts Healthcheck Entrypoint Cmd WorkingDir Labels") {
+	for field := range strings.FieldsSeq("Env User Volumes ExposedPorts Healthcheck Entrypoint Cmd WorkingDir Labels") {
 		format += "{{json ." + field + "}}\n"
 	}
 	text.WriteString(run(t, "docker", "image", "inspect", "--format", format+"{{end}}", image))

@@ -121,7 +121,7 @@ func BenchmarkMemoryForLargeLayer(b *testing.B) {
 	must(b, err)
 	must(b, ci.FinishUpload(upload, d, ociclient.Sized{Reader: content(), Size: size}))
 
-	img := imageWithLayers(image.Blob{Descriptor: v1.Descriptor{MediaType: v1.MediaTypeImageLayer, Digest: d, Size: size}})
+	img := imageWithLayers(image.Blob{MediaType: v1.MediaTypeImageLayer, Digest: d, Size: size})
 	delete(img.Blobs, d)
 	img.Repo = "team/model"
 	img.Tag = "v1"

@@ -126,12 +126,11 @@ func startSource(t testing.TB, nodes int) *source {
 }
 
 func (s *source) as(robot string, via *process.Node) *harness.Client {
-	return &harness.Client{Client: ociclient.Client{
+	return &harness.Client{
 		Name:        via.Name,
 		BaseURL:     func() string { return via.URL },
 		HTTP:        &http.Client{Timeout: patience},
-		Credentials: ociclient.Basic(robot, s.secrets[robot]),
-	}}
+		Credentials: ociclient.Basic(robot, s.secrets[robot])}
 }
 
 func (s *source) push(img harness.Image) harness.Image {

@@ -14,7 +14,6 @@ import (
 	"filippo.io/age"
 
 	"pier/test/kit/harness"
-	"pier/test/kit/ociclient"
 	"pier/test/kit/process"
 	"pier/test/kit/wait"
 )
@@ -135,7 +134,7 @@ func (s *site) pier(args ...string) string {
 
 func clientOf(node *process.Node) *harness.Client {
 	url := func() string { return node.URL }
-	return &harness.Client{Client: ociclient.Client{Name: node.Name, BaseURL: url, HTTP: http.DefaultClient}}
+	return &harness.Client{Name: node.Name, BaseURL: url, HTTP: http.DefaultClient}
 }
 
 // push pushes an image with layers of the given sizes. It retries, because the nodes may be electing a leader.

@@ -226,8 +226,8 @@ func newImage(t *testing.T, repo, architecture string, files map[string]string) 
 	layer := image.NewBlob(v1.MediaTypeImageLayer, archive.Bytes())
 
 	settings, err := json.Marshal(v1.Image{
-		Platform: v1.Platform{OS: "linux", Architecture: architecture},
-		RootFS:   v1.RootFS{Type: "layers", DiffIDs: []digest.Digest{layer.Digest}},
+		OS: "linux", Architecture: architecture,
+		RootFS: v1.RootFS{Type: "layers", DiffIDs: []digest.Digest{layer.Digest}},
 	})
 	must(t, err)
 	config := image.NewBlob(v1.MediaTypeImageConfig, settings)

@@ -93,10 +93,10 @@ func createOldRules(t *testing.T, n *process.Node) {
 		change(t, n, password, "user add --password-stdin "+user)
 	}
 
-	images := strings.Fields(`team/app:v1 team/sandbox:v1 other/app:1 ci/reviews:pr-1 ci/reviews:pr-2
+	images := strings.FieldsSeq(`team/app:v1 team/sandbox:v1 other/app:1 ci/reviews:pr-1 ci/reviews:pr-2
 		ci/builds:v1 ci/builds:prod ci/builds:build-1 ci/builds:build-2 ci/builds:build-3
 		ci/versions:1.4 ci/versions:1.3 ci/versions:1.2 ci/versions:2.0-next.1 ci/versions:2.1-rc1`)
-	for _, image := range images {
+	for image := range images {
 		must(t, repeat(t.Context(), func(ctx context.Context) error { return root.pushNew(ctx, n, image) }))
 	}
 
@@ -177,7 +177,7 @@ func wantExpired(t *testing.T, n *process.Node, want string) {
 
 	var effect client.PolicyEffect
 	must(t, repeat(t.Context(), func(ctx context.Context) (err error) {
-		unchanged := client.PolicyTest{Policy: client.Policy{Pattern: "ci/**"}}
+		unchanged := client.PolicyTest{Pattern: "ci/**"}
 		effect, err = client.TestPolicy.Do(ctx, control(n), unchanged)
 		return err
 	}))

@@ -206,9 +206,7 @@ func TestUsersCanExchangeIDTokens(t *testing.T) {
 			c := map[string]any{"aud": i.ClientID, "preferred_username": "Jane.Doe", "groups": []string{
 				"engineering", "not a name",
 			}, "email": "jane@example.org"}
-			for k, v := range changes {
-				c[k] = v
-			}
+			maps.Copy(c, changes)
 			return i.Token(time.Now(), c)
 		}
 

@@ -389,7 +389,7 @@ func replicate(tr *trial) error {
 	to, err := transfer.Connect(tr.T.Context(), address, transfer.OpenOptions{Dial: tr.DialContext})
 	tr.must(err)
 
-	options := transfer.ReplicateOptions{Selection: transfer.Selection{Patterns: []string{tr.repo}}}
+	options := transfer.ReplicateOptions{Patterns: []string{tr.repo}}
 	result, exportErr := transfer.NewReplicator(tr.api.Strict(), to, options).Copy(tr.T.Context(), nil)
 
 	mu.Lock()

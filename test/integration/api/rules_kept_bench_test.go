@@ -124,7 +124,7 @@ func (r *keptRegistry) timeCleanups() []time.Duration {
 	ctx, stop := context.WithCancel(r.Context())
 	defer stop()
 
-	log := &hourlyLog{leaderLog: leaderLog{Log: r.node.Log, fixture: r.Fixture}, registry: r, stop: stop}
+	log := &hourlyLog{Log: r.node.Log, fixture: r.Fixture, registry: r, stop: stop}
 	config := images.Config{
 		State:  r.node.State.State,
 		Blobs:  r.node.Blobs(),

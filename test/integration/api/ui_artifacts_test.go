@@ -117,7 +117,7 @@ func TestPagesOfferORASOnlyIfItPullsEveryFile(t *testing.T) {
 		f.PushIndex("titled-index", "1", pushModel(f, "titled-index", "", a), pushModel(f, "titled-index", "", b))
 		f.PushIndex("mixed-index", "1", pushModel(f, "mixed-index", "", a), pushModel(f, "mixed-index", "", untitled))
 
-		for _, repo := range strings.Fields("titled model mixed twice outside empty large titled-index mixed-index") {
+		for repo := range strings.FieldsSeq("titled model mixed twice outside empty large titled-index mixed-index") {
 			name := f.Nodes[0].Address() + "/" + repo + ":1"
 			want := []string{`data-copy="` + name + `"`, "!oras pull " + name, "!docker pull " + name}
 			if strings.HasPrefix(repo, "titled") {

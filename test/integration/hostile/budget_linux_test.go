@@ -117,7 +117,7 @@ func requestsFor(repo string, root image.Blob) []request {
 		post(http.StatusForbidden, client.RenameRepository.Path+"?repository="+repo,
 			client.RepositoryRequest{Repository: repo, To: "strict"}),
 		post(http.StatusOK, client.TestPolicy.Path,
-			client.PolicyTest{Policy: client.Policy{Pattern: repo, Signers: []string{"release"}}}),
+			client.PolicyTest{Pattern: repo, Signers: []string{"release"}}),
 		call(client.InspectImage.Path, "&digest="+d),
 		call(client.Verify.Path, "&digest="+d),
 		call(client.CountScanFindings.Path, "&digest="+d+"&report="+d),

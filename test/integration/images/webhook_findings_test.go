@@ -326,8 +326,11 @@ func TestDismissedFindingsAreNotAnnounced(t *testing.T) {
 		}
 
 		img := s.push("app:v1")
-		entry := client.AllowlistEntry{Reason: "never called", Expires: "90d"}
-		entry.AllowlistKey = client.AllowlistKey{ID: "CVE-1", Pattern: "app"}
+		entry := client.AllowlistEntry{
+			Reason:       "never called",
+			Expires:      "90d",
+			AllowlistKey: client.AllowlistKey{ID: "CVE-1", Pattern: "app"},
+		}
 		s.Must(client.AddAllowlistEntry.Run(t.Context(), s.Leader().Control(), entry))
 		dismiss(img, "CVE-2")
 

@@ -25,8 +25,8 @@ const (
 )
 
 var settings = client.BucketRequest{
-	BucketLocation: client.BucketLocation{URL: bucketURL, Endpoint: fakes3.Endpoint},
-	InClear:        true,
+	URL: bucketURL, Endpoint: fakes3.Endpoint,
+	InClear: true,
 }
 
 // site is a test cluster with its own simulated network and its own gateway to a fake S3 store. Several sites can share

@@ -109,7 +109,7 @@ func TestCacheNodeCachesInsteadOfRedirecting(t *testing.T) {
 		s.WaitReady()
 
 		img := s.push("app", 2*mib)
-		call(s, client.SetBucket, client.BucketRequest{BucketLocation: client.BucketLocation{Redirect: "on"}})
+		call(s, client.SetBucket, client.BucketRequest{Redirect: "on"})
 		s.moveBlobsToBucket()
 		s.Must(cache.Pull(img))
 

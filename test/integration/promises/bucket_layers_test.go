@@ -159,7 +159,7 @@ func TestRangeDoesNotWaitForTheWholeLayer(t *testing.T) {
 func TestOnlyLargeDownloadsAreRedirectedToTheBucket(t *testing.T) {
 	withColdImage(t, 1, func(t *testing.T, s *site, small harness.Image) {
 		large := s.push("app", 2*mib)
-		call(s, client.SetBucket, client.BucketRequest{BucketLocation: client.BucketLocation{URL: bucketURL, Redirect: "on"}})
+		call(s, client.SetBucket, client.BucketRequest{URL: bucketURL, Redirect: "on"})
 		s.moveBlobsToBucket()
 
 		isRedirected := func(method string, img harness.Image, header ...string) bool {

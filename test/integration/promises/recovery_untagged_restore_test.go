@@ -221,7 +221,7 @@ func TestCopiesKeepAnImageThatWasPushedByDigest(t *testing.T) {
 		defer func() { c.Must(source.Close()) }()
 
 		importAs := func(name string) {
-			options := transfer.Options{Selection: transfer.Selection{Patterns: []string{"app"}, As: name}}
+			options := transfer.Options{Patterns: []string{"app"}, As: name}
 			_, err := transfer.Copy(t.Context(), source, x.Control(), options)
 			c.Must(err)
 		}
@@ -292,7 +292,7 @@ func TestImportFromPierPinsOnlyWhatTheSourceKeepsForever(t *testing.T) {
 		defer func() { c.Must(source.Close()) }()
 
 		importAs := func(name string, wantPinned bool) {
-			options := transfer.Options{Selection: transfer.Selection{Patterns: []string{"app"}, As: name}}
+			options := transfer.Options{Patterns: []string{"app"}, As: name}
 			if result, err := transfer.Copy(t.Context(), source, x.Control(), options); err != nil || result.Failed > 0 {
 				t.Fatalf("the import as %s = %+v, %v, want no failures", name, result, err)
 			}

@@ -1,6 +1,7 @@
 package registries
 
 import (
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"sync"
@@ -29,9 +30,7 @@ func delayOnce(wait func(), isDown *atomic.Bool) upstream.Fault {
 			response.Code = http.StatusServiceUnavailable
 		}
 
-		for name, values := range response.Header() {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), response.Header())
 		w.WriteHeader(response.Code)
 		_, _ = w.Write(response.Body.Bytes())
 	}

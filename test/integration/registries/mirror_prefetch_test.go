@@ -40,8 +40,8 @@ func TestPrefetchedReferrersShareOneLimit(t *testing.T) {
 				MediaType: v1.MediaTypeImageIndex,
 				Subject:   new(descriptorOf(img)),
 				Manifests: slices.Repeat(entry, 900+i),
-			}
-			index.SchemaVersion = 2
+
+				SchemaVersion: 2}
 			body, err := json.Marshal(index)
 			s.Must(err)
 			s.hub.Put("app", "", body, nil)

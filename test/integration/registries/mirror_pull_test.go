@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -33,9 +34,7 @@ func throttleBlobs(sent *atomic.Int64) upstream.Fault {
 		right := httptest.NewRecorder()
 		next.ServeHTTP(right, r)
 
-		for name, values := range right.Header() {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), right.Header())
 		w.WriteHeader(right.Code)
 
 		for right.Body.Len() > 0 {

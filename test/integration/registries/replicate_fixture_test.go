@@ -213,7 +213,7 @@ func (s *exportSite) connect(ctx context.Context) (*remote.Client, error) {
 }
 
 func following(patterns ...string) transfer.ReplicateOptions {
-	return transfer.ReplicateOptions{Selection: transfer.Selection{Patterns: patterns}}
+	return transfer.ReplicateOptions{Patterns: patterns}
 }
 
 // tryCopy does the work of `pier export URL`.
@@ -263,10 +263,10 @@ func (s *exportSite) followEvery(every time.Duration, patterns ...string) *job {
 	j := &job{site: s}
 
 	o := replicate.Options{
-		Selection: transfer.Selection{Patterns: patterns},
-		Every:     every,
-		Connect:   s.connect,
-		Warn:      func(text string) { s.T.Log("warning:", text) },
+		Patterns: patterns,
+		Every:    every,
+		Connect:  s.connect,
+		Warn:     func(text string) { s.T.Log("warning:", text) },
 		OnAttempt: func(attempt replicate.Attempt) {
 			j.mu.Lock()
 			defer j.mu.Unlock()

@@ -291,7 +291,7 @@ func (s importSite) push(repo string, images map[string]object) {
 
 // selecting returns options that select images by patterns, and store them under the name as.
 func selecting(as string, patterns ...string) transfer.Options {
-	return transfer.Options{Selection: transfer.Selection{Patterns: patterns, As: as}}
+	return transfer.Options{Patterns: patterns, As: as}
 }
 
 // respondLate is an upstream.Fault for tests in a bubble. It responds correctly, but only after ten seconds.

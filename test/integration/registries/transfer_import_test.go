@@ -220,7 +220,7 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 // Each broken image is reported and gets no tag. The others are imported, and no file outside the directory is read.
 func TestImportSkipsAndReportsBrokenImagesInADirectory(t *testing.T) {
 	images := map[string]object{}
-	for _, tag := range strings.Fields("good link missing other pipe short wrong wrong-manifest") {
+	for tag := range strings.FieldsSeq("good link missing other pipe short wrong wrong-manifest") {
 		images[tag] = imageOfYear(2020, layer())
 	}
 	images["sparse"] = index(imageOfYear(2020, layer()), imageOfYear(2020, layer()))

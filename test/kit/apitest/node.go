@@ -103,34 +103,30 @@ func (n *Node) healthyConfig() api.Config {
 	logger := slog.New(slog.DiscardHandler)
 
 	return api.Config{
-		Node: httpguard.Node{
-			ID:     n.ID,
-			Name:   string(n.ID),
-			Health: func(model.NodeID) peerstats.Health { return peerstats.Usable },
-			Relay:  n.Transport,
-			Logger: logger,
+		ID:     n.ID,
+		Name:   string(n.ID),
+		Health: func(model.NodeID) peerstats.Health { return peerstats.Usable },
+		Relay:  n.Transport,
+		Logger: logger,
 
-			Outcomes: new(outcome.Tracker),
-		},
+		Outcomes: new(outcome.Tracker),
 		Access: httpguard.Config{
 			Keys:   func() *auth.Keys { return nil },
 			Hasher: auth.Hasher{Cost: bcrypt.MinCost},
 			Dial:   n.fixture.Net.DialContext,
 		},
-		Options: admin.Options{
-			SharedSettings: func() map[string]string { return nil },
-			TrustSettings:  func() map[string]string { return nil },
-			CA:             func() (*certs.CA, error) { return certs.NewCA(make([]byte, 32)) },
-			Exposure:       func() string { return "" },
-			Doctor:         func(context.Context) []client.Finding { return nil },
-			Audit:          audit.Open(audit.Config{Dir: n.Dir, ID: string(n.ID), Name: string(n.ID), Logger: logger}),
-		},
-		Certs:        &certs.Set{},
-		NodeStats:    func() api.NodeStats { return api.NodeStats{} },
-		Ready:        func(bool) error { return nil },
-		CheckLease:   func() error { return nil },
-		CaughtUp:     func() error { return nil },
-		HasReadyPeer: func() bool { return false },
+		SharedSettings: func() map[string]string { return nil },
+		TrustSettings:  func() map[string]string { return nil },
+		CA:             func() (*certs.CA, error) { return certs.NewCA(make([]byte, 32)) },
+		Exposure:       func() string { return "" },
+		Doctor:         func(context.Context) []client.Finding { return nil },
+		Audit:          audit.Open(audit.Config{Dir: n.Dir, ID: string(n.ID), Name: string(n.ID), Logger: logger}),
+		Certs:          &certs.Set{},
+		NodeStats:      func() api.NodeStats { return api.NodeStats{} },
+		Ready:          func(bool) error { return nil },
+		CheckLease:     func() error { return nil },
+		CaughtUp:       func() error { return nil },
+		HasReadyPeer:   func() bool { return false },
 	}
 }
 

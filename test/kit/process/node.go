@@ -257,8 +257,7 @@ func (n *Node) PierWithInput(ctx context.Context, input string, args ...string) 
 	cmd.Stdin = strings.NewReader(input)
 
 	out, err := cmd.Output()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("pier %s on %s: %w: %s", strings.Join(args, " "), n.Name, err, exit.Stderr)
 	}
 	return strings.TrimSpace(string(out)), err

@@ -15,7 +15,7 @@ func TestRepeatedRollbacksChooseOlderImages(t *testing.T) {
 		"a b a": "b", "a b -": "b", "a b - <b": "a", "a b - b": "a", "a b c <a <c": "a", "a b c <b -": "b", "-": "",
 	} {
 		var moves []client.Move
-		for _, step := range strings.Fields(history) {
+		for step := range strings.FieldsSeq(history) {
 			moves = append([]client.Move{{Digest: strings.Trim(step, "<-"), Returned: step[0] == '<'}}, moves...)
 		}
 		if got, err := chooseMove(moves, ""); got.Digest != want || (err == nil) != (want != "") {

@@ -215,8 +215,8 @@ func release(t *testing.T, base v1.Layer, version int) remote.Taggable {
 	var index v1.ImageIndex = empty.Index
 	for _, architecture := range []string{"amd64", "arm64"} {
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{
-			Add:        smallImage(t, base, version, architecture),
-			Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: architecture}},
+			Add:      smallImage(t, base, version, architecture),
+			Platform: &v1.Platform{OS: "linux", Architecture: architecture},
 		})
 	}
 	return index

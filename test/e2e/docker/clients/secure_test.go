@@ -225,7 +225,7 @@ func refusedWith(t *testing.T, env []string, what, pattern, name string, args ..
 // errorLines returns the lines of a program's output that look like errors.
 func errorLines(out string) string {
 	var lines []string
-	for _, line := range strings.Split(out, "\n") {
+	for line := range strings.SplitSeq(out, "\n") {
 		if regexp.MustCompile(`(?i)error|denied|unauthorized|forbidden|fail|invalid|x509|insufficient`).MatchString(line) {
 			lines = append(lines, line)
 		}
