@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net"
@@ -296,4 +297,38 @@ func TestConnectionFailsIfSecretIsDroppedDuringHandshake(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The cache of verified certificates must not vouch for another certificate with the same name, or for another usage.
+func TestOnlyVerifiedUsesOfACertificateAreCached(t *testing.T) {
+	secret := NewSecret()
+	own, err := newTrust("a", Secrets{NewSecret(), secret})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	peerWith := func(secret []byte) tls.ConnectionState {
+		issued, err := issue("b", secret)
+		if err != nil {
+			t.Fatal(err)
+		}
+		cert, err := x509.ParseCertificate(issued.Certificate[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		return tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert}}
+	}
+	member, stranger := peerWith(secret), peerWith(NewSecret())
+
+	for range 2 {
+		if got, err := own.signer(member, x509.ExtKeyUsageClientAuth); got != Fingerprint(secret) {
+			t.Errorf("signer of a member's certificate = %q, %v, want %q", got, err, Fingerprint(secret))
+		}
+		if _, err := own.signer(member, x509.ExtKeyUsageCodeSigning); err == nil {
+			t.Error("a member's certificate was accepted for signing code, want only the usages that it lists")
+		}
+		if _, err := own.signer(stranger, x509.ExtKeyUsageClientAuth); !errors.Is(err, ErrOtherSecret) {
+			t.Errorf("signer of a stranger's certificate = %v, want ErrOtherSecret", err)
+		}
+	}
 }
