@@ -60,6 +60,7 @@ func TestHelpersMustRespondAndReachTheTarget(t *testing.T) {
 func TestDetourPrefersTheNearestHelper(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		c := newTestCluster(t)
+		c.raftTimeout = 10 * time.Second // Fewer heartbeats make the four minutes cheaper.
 		nodes := c.startNodes(4)
 		waitLeader(t, nodes)
 		self, target := nodes[0].cluster, nodes[1].cluster

@@ -52,7 +52,7 @@ func TestLogTellsRefusedLoginsApartWithoutSecrets(t *testing.T) {
 // Nobody scrapes the metrics in this test.
 func TestStatusAndLogFollowAProblemOfAnotherNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.Start(t, 3)
+		c := harness.StartConfigured(t, 3, harness.Calm)
 		followers := c.Others(c.Leader())
 		sick, asked := followers[0], followers[1]
 

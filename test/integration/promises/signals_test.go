@@ -91,7 +91,7 @@ func TestDoctorWarnsOfAQuotaUntilItHasSpaceForTheRefusedPush(t *testing.T) {
 
 func TestClusterPageListsADeadNodeFirstAndAWebhookOnce(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.Start(t, 3)
+		c := harness.StartConfigured(t, 3, harness.Calm)
 		former := c.Leader()
 		admin := client.UserRequest{Name: "root", Password: "a long password"}
 		c.Must(client.AddUser.Run(t.Context(), former.Control(), admin))
