@@ -24,7 +24,8 @@ const (
 	MinLevel = levelUntagged
 
 	// Level is the highest level that this build can apply. Each node records it with BootNode when it starts, so that
-	// nothing new is used until all members can apply it. The value changes, so guard a feature with its own level instead.
+	// nothing new is used until all members can apply it. The value changes, so guard a feature with its own level
+	// instead.
 	Level = levelLeases
 )
 

@@ -64,8 +64,8 @@ type Push struct {
 }
 
 // MayKeep reports whether the caller may set Push.Keep and Push.Origin. That needs the admin permission, because the
-// first overrides retention, and an index that counts as deleted takes its platforms with it. MayKeep fails if this node
-// can't bring its state up to date, as without a quorum.
+// first overrides retention, and an index that counts as deleted takes its platforms with it. MayKeep fails if this
+// node can't bring its state up to date, as without a quorum.
 func (m *Manifests) MayKeep(ctx context.Context, caller propose.Caller, repo oci.Repo) (bool, error) {
 	if err := m.log.WaitLatest(ctx, caller); err != nil {
 		return false, err

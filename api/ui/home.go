@@ -51,7 +51,7 @@ func (p homePage) repositories(r *http.Request, s *httpguard.Session) (html.Body
 	hasResults := page.Count+len(page.Found)+len(page.Digests) > 0
 	if view.Search != "" && !hasResults {
 		// After an error, the page links to that search instead.
-		page.Packages, _ = findPage{p.UI}.search(r.Context(), s, url.Values{"text": {view.Search}})
+		page.Packages, _ = findPage(p).search(r.Context(), s, url.Values{"text": {view.Search}})
 	}
 	return page, nil
 }

@@ -82,8 +82,8 @@
 //
 // # Workarounds in package cluster
 //
-//   - disk_log_check.go: NewRaft panics at a gap between the snapshot and the log. Needed until it returns an error. See
-//     TestRaftStillPanicsIfItsLogFails.
+//   - disk_log_check.go: NewRaft panics at a gap between the snapshot and the log. Needed until it returns an error.
+//     See TestRaftStillPanicsIfItsLogFails.
 //   - leader_handover.go: Raft keeps a leader that can't write to its disk. Needed until issue 503 is fixed. See
 //     TestLeaderWithHungDiskIsReplacedAndThenExits.
 //   - leader_stall.go: Raft keeps a leader whose heartbeats arrive although its entries don't. Needed until a leader

@@ -105,7 +105,8 @@ func hasCommandNamed(parent *cobra.Command, name string) bool {
 	})
 }
 
-// Only the changelog may use the spellings of earlier versions. In imported_credentials.go, a salt looks like a command.
+// Only the changelog may use the spellings of earlier versions. In imported_credentials.go, a salt looks like a
+// command.
 func TestProductAndManualUseOnlyPresentSpellings(t *testing.T) {
 	isText := regexp.MustCompile(`\.(go|md|html|js|json|ya?ml|txt)$|/deploy/|/\.ci/|Makefile$`).MatchString
 	isExempt := regexp.MustCompile(`(_test\.go|CHANGELOG\.md|imported_credentials\.go)$`).MatchString

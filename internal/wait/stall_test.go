@@ -21,7 +21,8 @@ func TestStallTimerCancelsOnlyWithoutProgress(t *testing.T) {
 		timer.Restart()
 		<-ctx.Done()
 
-		if cause, took := context.Cause(ctx), time.Since(began); cause != errStalled || took != 110*time.Second {
+		cause, took := context.Cause(ctx), time.Since(began)
+		if !errors.Is(cause, errStalled) || took != 110*time.Second {
 			t.Errorf("the context ended with %v after %s, want %v after 1m50s", cause, took, errStalled)
 		}
 	})
@@ -45,7 +46,7 @@ func TestWatchedBodyCountsOnlyTheTimeInsideReads(t *testing.T) {
 			}
 		}
 
-		if _, err := body.Read(buf); err != errStalled {
+		if _, err := body.Read(buf); !errors.Is(err, errStalled) {
 			t.Errorf("a read from a silent sender = %v, want %v", err, errStalled)
 		}
 	})
@@ -55,7 +56,7 @@ func TestClosingAWatchedBodyEndsItsContext(t *testing.T) {
 	ctx, timer := WithStallTimer(t.Context(), time.Hour, errStalled)
 	_ = timer.Watch(io.NopCloser(nil)).Close()
 
-	if cause := context.Cause(ctx); cause != context.Canceled {
+	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		t.Errorf("the context's cause = %v, want context.Canceled", cause)
 	}
 }

@@ -25,8 +25,8 @@ var settingRow = regexp.MustCompile("(?m)^\\| `(--.+?)` \\| `(.+?)` \\| `(.+?)` 
 // announce each of them, as docs/upgrade.md promises.
 var changedDefaults = map[string]string{}
 
-// Every setting of every release since 1.0.0-rc.1 still works as a flag, as a variable and as a YAML key. It has its old
-// default, unless that is among changedDefaults.
+// Every setting of every release since 1.0.0-rc.1 still works as a flag, as a variable and as a YAML key. It has its
+// old default, unless that is among changedDefaults.
 func TestReleasedSettingsStillWork(t *testing.T) {
 	for _, r := range releases(t) {
 		page := r.readReference(t, "configuration.md")

@@ -7,8 +7,8 @@
 // The data directories and backups of every release must open. They are recorded in testdata, so no older release is
 // built. Start reading at TestEveryFormatOpensWhole and TestReleasedBackupsRestore.
 //
-// The settings, metrics and OpenAPI description of every release since 1.0.0-rc.1 must stay supported. Each such release
-// has a file testdata/COMMIT.metrics, which the rolling upgrade compares with real scrapes.
+// The settings, metrics and OpenAPI description of every release since 1.0.0-rc.1 must stay supported. Each such
+// release has a file testdata/COMMIT.metrics, which the rolling upgrade compares with real scrapes.
 // TestReleasedSettingsStillWork and TestReleasedAPIsStayCompatible read the references of the same commits from the
 // history. Commands, flags, JSON output, the keys of the apply file and the values of the chart need no history: tests
 // named …AreStable in cmd/pier and test/repo compare them with recorded lists.

@@ -15,7 +15,8 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 )
 
-// A client that was generated from the OpenAPI description of a release since 1.0.0-rc.1 still fits the current description.
+// A client that was generated from the OpenAPI description of a release since 1.0.0-rc.1 still fits the current
+// description.
 func TestReleasedAPIsStayCompatible(t *testing.T) {
 	const file = "api/admin/openapi.json"
 

@@ -85,8 +85,8 @@ func (r recording) record(t *testing.T, archive string) {
 	must(t, err)
 }
 
-// adoptFiles makes a node take its unpacked files for the ones that it has written. It would otherwise notice from their
-// inodes that they are copies, and start like a node with a restored disk instead of an upgraded one.
+// adoptFiles makes a node take its unpacked files for the ones that it has written. It would otherwise notice from
+// their inodes that they are copies, and start like a node with a restored disk instead of an upgraded one.
 func adoptFiles(t *testing.T, dataDir string) {
 	t.Helper()
 
