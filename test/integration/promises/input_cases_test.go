@@ -51,7 +51,7 @@ var imageCases = []inputCase{
 	}},
 	{calls: "/trash", before: []string{deleteSecond}, request: `{"tag":"2"}`, others: []string{`digest="FIRST"`}},
 	{calls: "/images/untagged", before: []string{deleteSecond}, request: `{"repository":"team/app"}`, others: []string{
-		`repository="other/app"`, `after="SECOND"`,
+		`repository="other/app"`, `after="ffffffffffffffffff"`,
 	}},
 	{calls: "/tag/history", request: `{"repository":"team/app","tag":"1"}`, others: []string{
 		`repository="other/app"`, `tag="2"`, `skip="1"`,

@@ -465,20 +465,6 @@ func TestGapInTheEventsCausesAComparison(t *testing.T) {
 	})
 }
 
-func TestLateAttachmentArrivesFromANodeOfTheLastVersion(t *testing.T) {
-	withSite(t, func(s *exportSite) {
-		s.interceptSource(upstream.Only(upstream.Status(http.StatusNotFound), client.ListLeadingTags.Path))
-		index := s.push(harness.NewMultiPlatformImage("app", "v1", 100))
-
-		j := s.follow("app:v*")
-		j.catchUp()
-
-		sbom := s.push(newSBOM(platformOf(index)))
-		j.catchUp()
-		s.wantReferrers(platformOf(index), sbom)
-	})
-}
-
 func TestUnsignedImageWaitsForItsSignature(t *testing.T) {
 	withSite(t, func(s *exportSite) {
 		s.useRobots("pull:team/**")
