@@ -4,11 +4,16 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"pier/cluster"
 	"pier/fsm"
 	"pier/internal/model"
 )
+
+// migrationWait is how long a change waits for a migration that no old node holds up. The last nodes of a new cluster
+// start a moment after the first one is ready.
+const migrationWait = 5 * time.Second
 
 // checkLevel returns an error that matches model.ErrNeedsUpgrade unless the cluster may use a command at its present
 // command level. It returns model.ErrUnavailable if it needs a quorum to find out, and there is none.
@@ -25,10 +30,27 @@ func (p *Proposer) checkLevel(ctx context.Context, cmd fsm.Command) error {
 		return err
 	}
 
+	// A change of the members doesn't wait, because the migration may be waiting for that change.
+	if !fsm.TraitsOf(cmd).Has(fsm.Membership) {
+		p.awaitMigration(ctx)
+	}
+
 	if p.State.AwaitsFinalization(cmd) {
 		return model.ErrNotFinalized
 	}
 	return CheckMigrated(p.Cluster, p.State)
+}
+
+// awaitMigration waits up to migrationWait if the state's migration seems imminent.
+func (p *Proposer) awaitMigration(ctx context.Context) {
+	if upgrade, err := p.State.Upgrade(fsm.MinLevel); err != nil || !upgrade.Pending || upgrade.HasOldNodes {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, migrationWait)
+	defer cancel()
+
+	_ = p.State.WaitMigrated(ctx) // The caller checks the state itself.
 }
 
 // checkMembers returns the error of model.NeedsUpgrade unless every member can apply commands of the given level. An

@@ -117,3 +117,22 @@ func TestUntaggedImagesAreNotListedBeforeTheMigration(t *testing.T) {
 		}
 	})
 }
+
+// The first node of a new cluster is ready a moment before the last one has recorded its start.
+func TestChangeWaitsForAnImminentMigration(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startOldCluster(t, 1)
+		x := c.Nodes[0]
+		propose := func(cmd fsm.Command) {
+			_, err := x.Log().Propose(t.Context(), cmd)
+			c.Must(err)
+		}
+
+		nodes, err := x.State().Nodes()
+		c.Must(err)
+		propose(fsm.BootNode{ID: nodes[0].ID, Epoch: nodes[0].Epoch, Nonce: nodes[0].Nonce, Level: fsm.Level})
+
+		time.AfterFunc(time.Second, func() { propose(fsm.Finalize{To: fsm.MinLevel}) })
+		c.Must(client.SetPolicy.Run(t.Context(), x.Control(), client.Policy{Pattern: "**", KeepLast: 1}))
+	})
+}
