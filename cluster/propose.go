@@ -175,8 +175,8 @@ func (f *forwarder) applyHere(ctx context.Context, cmd []byte) ([]byte, uint64, 
 }
 
 // errUnsupportedVersion refuses a command without the parameter "seen", which every supported version sends.
-var errUnsupportedVersion = errors.New("this node's version of pier is too old for the cluster's leader; " +
-	"upgrade this node, as the manual's page \"Upgrade Pier\" describes")
+var errUnsupportedVersion = errors.New("the node's version of pier is too old for the cluster's leader; " +
+	"upgrade it, as the manual's page \"Upgrade Pier\" describes")
 
 // servePropose commits a command that a follower has forwarded. The parameter "seen" is the follower's commit index
 // from just before it confirmed the command. The response is the command's log index as 8 big-endian bytes, followed by
@@ -195,6 +195,7 @@ func (f *forwarder) servePropose(w http.ResponseWriter, r *http.Request) {
 
 	seen, err := strconv.ParseUint(r.URL.Query().Get("seen"), 10, 64)
 	if err != nil {
+		f.node.log.info("refusing the changes of a node that needs an upgrade", peerOf(r.Context()), errUnsupportedVersion)
 		writeError(w, http.StatusConflict, errUnsupportedVersion)
 		return
 	}

@@ -64,7 +64,8 @@ func (c RaftCluster) Status(ctx context.Context) (client.Status, error) {
 	if err := propose.CheckMigrated(c.Cluster, c.State); err != nil && s.Quorum && !s.Lagging {
 		status.Healthy = false
 		status.TakesPushes = false
-		status.Problems = slices.Insert(status.Problems, 0, err.Error())
+		status.Migration = err.Error()
+		status.Problems = slices.Insert(status.Problems, 0, status.Migration)
 		return status, nil
 	}
 

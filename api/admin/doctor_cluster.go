@@ -67,6 +67,12 @@ func checkQuorumInStatus(status client.Status) client.Finding {
 // checkPushes reports that the problems of single nodes add up to a cluster that accepts no pushes. Other checks report
 // a lost quorum and a lack of storage nodes.
 func checkPushes(status client.Status) []client.Finding {
+	if status.Migration != "" {
+		return []client.Finding{client.Critical(client.PushesCheck,
+			client.Textf("pushes fail, because the data hasn't been migrated: %s", status.Migration),
+			"start every node with this version, or remove the dead ones")}
+	}
+
 	voters, halted := 0, 0
 	for _, node := range status.Nodes {
 		if node.LogStalled {
@@ -120,7 +126,7 @@ func checkUpgrade(status client.Status) []client.Finding {
 
 	return []client.Finding{
 		client.Warning(client.UpgradeCheck,
-			"the upgrade is not finalized, and can still be rolled back", status.Upgrade.NextStep()),
+			"the upgrade is not finalized, so the previous release can still open the data", status.Upgrade.NextStep()),
 	}
 }
 

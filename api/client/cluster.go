@@ -69,6 +69,8 @@ type Status struct {
 	RefusesPushes bool `json:"refuses_pushes,omitempty"`
 	// Copying shows the progress of replication. It is omitted when there is nothing to replicate.
 	Copying *Copying `json:"copying,omitempty"`
+	// Migration says why the cluster accepts no changes, while its data waits for a migration. It is omitted otherwise.
+	Migration string `json:"migration,omitempty"`
 	// Upgrade describes an upgrade that can still be rolled back. It is omitted once the upgrade is finalized.
 	Upgrade *PendingUpgrade `json:"upgrade,omitempty"`
 	// MisplacedVirtualIPs has the virtual IP addresses that no responding node holds, or that several hold, with the

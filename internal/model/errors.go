@@ -65,7 +65,7 @@ func NeedsUpgrade(node string) error {
 // NotMigrated returns an *UnavailableError for a change that must wait until the cluster's data has been migrated. node
 // names a member for which the migration waits, or is empty if there is none.
 func NotMigrated(node string) error {
-	reason := "the cluster is migrating its data; try again in a moment"
+	reason := "the cluster's data hasn't been migrated yet; `pier cluster status` says what that waits for"
 	if node != "" {
 		reason = fmt.Sprintf("the cluster accepts no changes until node %s has started with this version of pier; "+
 			"upgrade or start that node, or remove it with `pier cluster remove`", node)

@@ -24,7 +24,7 @@ func startOldCluster(t *testing.T, size int) *harness.Cluster {
 	})
 }
 
-// wantWaitingFor checks that a node refuses changes, and that its errors, its status and its probe all say so.
+// wantWaitingFor checks that a node refuses changes, and that its errors, its status, doctor and probe all say so.
 func wantWaitingFor(c *harness.Cluster, x, old *harness.Node) {
 	c.T.Helper()
 	ctx, reason := c.T.Context(), "until node "+old.Name+" has started with this version"
@@ -39,6 +39,11 @@ func wantWaitingFor(c *harness.Cluster, x, old *harness.Node) {
 	status, err := client.GetStatus.Do(ctx, x.Control(), client.None{})
 	if err != nil || status.Healthy || status.TakesPushes || !strings.Contains(fmt.Sprint(status.Problems), reason) {
 		c.T.Errorf("the status = %+v, %v, want an unhealthy cluster that takes no pushes %s", status, err, reason)
+	}
+
+	findings, err := client.Diagnose.Do(ctx, x.Control(), client.None{})
+	if said := fmt.Sprint(findings); err != nil || !strings.Contains(said, reason) || strings.Contains(said, "too few") {
+		c.T.Errorf("the doctor's findings = %s, %v, want %q as the only reason why pushes fail", said, err, reason)
 	}
 
 	for path, want := range map[string]int{"/readyz": http.StatusOK, "/readyz?for=push": http.StatusServiceUnavailable} {

@@ -79,7 +79,7 @@ func printStatus(w io.Writer, s client.Status) {
 	}
 
 	if s.Upgrade != nil {
-		fmt.Fprintln(w, "the upgrade can still be rolled back;", s.Upgrade.NextStep())
+		fmt.Fprintln(w, "the previous release can still open the data, but no older one;", s.Upgrade.NextStep())
 	}
 
 	printTolerance(w, s)
@@ -197,6 +197,8 @@ func printTolerance(w io.Writer, s client.Status) {
 		return
 	case s.TakesPushes:
 		fmt.Fprintf(w, "%d of %d nodes can fail before pushes stop\n", s.CanFail, len(s.Nodes))
+	case s.Migration != "":
+		fmt.Fprintln(w, "pushes fail until the data has been migrated")
 	case isStalled:
 		fmt.Fprintln(w, "pushes fail until the leader's changes reach a majority; run `pier doctor`")
 	case s.Quorum:
