@@ -4,16 +4,16 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/anishathalye/porcupine"
-	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
@@ -52,37 +52,47 @@ func (r *recorder) answered() int {
 	return r.sure
 }
 
-// tagClients push to and read one tag through all nodes until ctx ends.
-type tagClients struct {
-	nodes     []*harness.Node
-	manifests [][]byte
-	rec       *recorder
+// history returns the operations for the checker. It leaves out each abandoned push whose manifest nobody has read,
+// because such a push may have had no effect, and would double the orders that the checker has to try.
+func (r *recorder) history() []porcupine.Operation {
+	wasRead := map[any]bool{}
+	for _, op := range r.ops {
+		wasRead[op.Output] = true
+	}
+
+	return tagmodel.WithDeadlines(slices.DeleteFunc(r.ops, func(op porcupine.Operation) bool {
+		return op.Output == tagmodel.Unknown && !wasRead[op.Input.(tagmodel.Input).Value]
+	}))
 }
 
-func newTagClients(c *harness.Cluster, images int) *tagClients {
-	tc := &tagClients{nodes: c.Nodes, rec: &recorder{began: time.Now()}}
-	for i := range images {
-		img := harness.NewImage("team/app", fmt.Sprintf("v%d", i), 10)
-		c.Must(c.Nodes[0].Push(img))
-		tc.manifests = append(tc.manifests, img.Manifest)
-	}
+// tagClients push to and read one tag through all nodes until ctx ends.
+type tagClients struct {
+	nodes []*harness.Node
+	// Each push pads this image's manifest to a new length, so that a read identifies the push that it has seen.
+	image  harness.Image
+	pushes atomic.Int64
+	rec    *recorder
+}
+
+func newTagClients(c *harness.Cluster) *tagClients {
+	tc := &tagClients{nodes: c.Nodes, image: harness.NewImage("team/app", "v1", 10), rec: &recorder{began: time.Now()}}
+	c.Must(c.Nodes[0].Push(tc.image))
 	return tc
 }
 
-// write pushes random images. Each push has its own client ID, because one without an answer may still be running when
+// write pushes new manifests. Each push has its own client ID, because one without an answer may still be running when
 // the next begins.
 func (tc *tagClients) write(ctx context.Context, id int) {
 	for i := 0; ctx.Err() == nil; i++ {
-		n := rand.IntN(len(tc.manifests))
+		img := tc.image.Padded(int(tc.pushes.Add(1)))
 		call := tc.rec.now()
 		resp, _, err := tc.pick().Send(context.Background(), http.MethodPut, "/v2/team/app/manifests/latest",
-			bytes.NewReader(tc.manifests[n]), "Content-Type", oci.TypeOCIManifest)
+			bytes.NewReader(img.Manifest), "Content-Type", oci.TypeOCIManifest)
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			throttle(ctx)
 			continue // the request was never sent
 		}
-		tc.rec.add(id*100000+i, pushOf(digest.FromBytes(tc.manifests[n]).String()), call, "",
-			err == nil && resp.StatusCode == http.StatusCreated)
+		tc.rec.add(id*100000+i, pushOf(img.Digest.String()), call, "", err == nil && resp.StatusCode == http.StatusCreated)
 		throttle(ctx)
 	}
 }
@@ -110,9 +120,12 @@ func (tc *tagClients) pick() *harness.Node { return tc.nodes[rand.IntN(len(tc.no
 
 // Pushes and reads of a tag through all nodes stay linearizable while leaders are killed, cut off and frozen.
 func TestTagsAreLinearizable(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	t.Parallel()
+
+	var history []porcupine.Operation
+	bubble.Serial(t, func(t *testing.T) {
 		c := harness.Start(t, 3)
-		tc := newTagClients(c, 8)
+		tc := newTagClients(c)
 
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -150,14 +163,16 @@ func TestTagsAreLinearizable(t *testing.T) {
 		stop()
 		clients.Wait()
 		c.WaitReady()
-
-		switch porcupine.CheckOperationsTimeout(tagmodel.Register(), tagmodel.WithDeadlines(tc.rec.ops), 30*time.Second) {
-		case porcupine.Illegal:
-			t.Errorf("%d operations on a tag are not linearizable", len(tc.rec.ops))
-		case porcupine.Unknown:
-			t.Errorf("the linearizability check of %d operations timed out", len(tc.rec.ops))
-		}
+		history = tc.rec.history()
 	})
+
+	// The fake clock would stand still while the checker computes, so its timeout needs the real one.
+	switch porcupine.CheckOperationsTimeout(tagmodel.Register(), history, 30*time.Second) {
+	case porcupine.Illegal:
+		t.Errorf("%d operations on a tag are not linearizable", len(history))
+	case porcupine.Unknown:
+		t.Errorf("the linearizability check of %d operations timed out", len(history))
+	}
 }
 
 // The checker must reject a stale read, or TestTagsAreLinearizable could never fail.
