@@ -62,7 +62,7 @@ func (p *UI) refuseLogin(w http.ResponseWriter, r *http.Request, err error) erro
 // says so instead of showing that message.
 func (p *UI) showLogin(w http.ResponseWriter, r *http.Request, status int, failure string) error {
 	if snapshot, err := p.access.Snapshot(); err == nil && snapshot.NoUser {
-		failure = httpguard.NoUser
+		failure = p.access.NoUser()
 	}
 
 	scheme, _ := p.access.Origin(r)

@@ -8,6 +8,7 @@ import (
 
 	"pier/api/access/auth"
 	"pier/api/apierr"
+	"pier/internal/model"
 )
 
 // ErrLogin is the 401 error for a request that needs credentials, or a token with more scopes.
@@ -23,9 +24,16 @@ var errNoCertificate = apierr.New(401, apierr.Unauthorized,
 		"or send a client certificate of a CA that "+
 		"this registry accepts")
 
-// NoUser is the message that clients see when the registry requires authentication, but has no user yet.
-const NoUser = "this registry is closed until it has a user: run `pier user add NAME` on a node, or start the node " +
-	"with --open (PIER_OPEN=true) to let everyone push and delete"
+// NoUser returns the message that clients see when the registry requires authentication, but has no user yet.
+func (c *Control) NoUser() string {
+	// Until the migration, a node can't add even the administrator that its settings name.
+	if !c.state.IsMigrated() {
+		return model.NotMigrated("").Error()
+	}
+
+	return "this registry is closed until it has a user: run `pier user add NAME` on a node, or start the node " +
+		"with --open (PIER_OPEN=true) to let everyone push and delete"
+}
 
 // errSocketOnly is the error for an admin call that arrives over the network while access control is off.
 var errSocketOnly error = apierr.New(403, apierr.Denied,
@@ -105,7 +113,7 @@ func (c *Control) Challenge(r *http.Request, err error, p Permission) error {
 		return err
 	}
 
-	response := apierr.New(401, apierr.Unauthorized, NoUser)
+	response := apierr.New(401, apierr.Unauthorized, "%s", c.NoUser())
 	response.Challenge = denied.Challenge
 
 	// Clients hide the message of a 401 that has no challenge, but they do print errors from the token service. So

@@ -112,6 +112,21 @@ func TestFirstUpgradedNodeMigratesAnUnfinalizedCluster(t *testing.T) {
 	})
 }
 
+// Advice to add a user would fail, and advice to open the registry would do harm.
+func TestClosedRegistryWithoutAUserNamesThePendingMigration(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.StartConfigured(t, 1, func(x *harness.Node, cfg *config.Config) {
+			x.Level = fsm.MinLevel - 1
+			cfg.Access.PublicURL = "https://registry.example"
+		})
+
+		body, _, err := c.Nodes[0].Want(http.StatusUnauthorized, http.MethodGet, "/v2/", nil)
+		if err != nil || !strings.Contains(string(body), "hasn't been migrated yet") {
+			t.Errorf("the refusal = %s, %v, want it to name the migration", body, err)
+		}
+	})
+}
+
 // An empty list would say that the repository has no untagged images.
 func TestUntaggedImagesAreNotListedBeforeTheMigration(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
