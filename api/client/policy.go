@@ -197,7 +197,7 @@ func RulesOf(policies ...Policy) []Rule {
 	for _, p := range policies {
 		for _, field := range p.Fields() {
 			if field.IsSet() {
-				rules = append(rules, Rule{Name: field.Name, Values: field.texts(), Pattern: p.Pattern, Namespace: p.Namespace})
+				rules = append(rules, Rule{Name: field.Name, Values: field.Texts(), Pattern: p.Pattern, Namespace: p.Namespace})
 			}
 		}
 

@@ -13,31 +13,55 @@ import (
 	"pier/internal/units"
 )
 
-// Fields is the table of policy rules, in display order. Each row points at its field of p. The flags, the form parser,
+// Fields is the table of policy rules, in display order. Each row points at its field of p. The flags, the web form,
 // the audit record, the requests of `pier apply` and the conversions to and from the state are derived from it.
 func (p *Policy) Fields() []RuleField {
+	const patternsHint = "Space-separated patterns, such as v* stable."
+
 	return []RuleField{
-		{"undo", &p.Undo, Period | Limit, "how long deleted images can be restored, such as 1d (default 14d)"},
+		{"undo", &p.Undo, Period | Limit, "how long deleted images can be restored, such as 1d (default 14d)",
+			RuleInput{"other", "Trash retention", "How long deleted images can be restored, such as 14d."}},
 		{"keep-untagged", &p.KeepUntagged, Period | Endless | Limit,
-			"how long to keep replaced images and those pushed by digest, such as 30d (default forever)"},
-		{"immutable", &p.Immutable, 0, "tags that can't be overwritten and that retention never deletes, such as 'v*'"},
-		{"quota", &p.Quota, Limit, "maximum total size of the matching repositories, such as 500GiB"},
-		{"keep-last", &p.KeepLast, Retention, "keep the tags of this many most recently pushed images"},
+			"how long to keep replaced images and those pushed by digest, such as 30d (default forever)",
+			RuleInput{"untagged", "Keep untagged images for",
+				"How long to keep replaced images and those pushed by digest, such as 30d. The default is forever."}},
+		{"immutable", &p.Immutable, 0, "tags that can't be overwritten and that retention never deletes, such as 'v*'",
+			RuleInput{"main", "Immutable tags", patternsHint}},
+		{"quota", &p.Quota, Limit, "maximum total size of the matching repositories, such as 500GiB",
+			RuleInput{"main", "Quota", "The combined size limit for these repositories, such as 500GiB."}},
+
+		{"keep-last", &p.KeepLast, Retention, "keep the tags of this many most recently pushed images",
+			RuleInput{"retention", "Keep the newest images", "How many of the most recently pushed images to keep."}},
 		{"keep-versions", &p.KeepVersions, Retention,
-			"keep this many of the highest release versions, going by tags such as 1.12 or v2.0.1"},
-		{"keep-used", &p.KeepUsed, Retention | Period, "keep tags that were pushed or pulled within this time, such as 30d"},
-		{"keep-tags", &p.KeepTags, Retention, "keep the tags that match these patterns, such as 'release-*'"},
+			"keep this many of the highest release versions, going by tags such as 1.12 or v2.0.1",
+			RuleInput{"retention", "Keep the highest versions", "How many releases to keep, such as 10."}},
+		{"keep-used", &p.KeepUsed, Retention | Period, "keep tags that were pushed or pulled within this time, such as 30d",
+			RuleInput{"retention", "Keep tags used within", "How long to keep a tag after its last push or pull, such as 30d."}},
+		{"keep-tags", &p.KeepTags, Retention, "keep the tags that match these patterns, such as 'release-*'",
+			RuleInput{"retention", "Keep these tags", patternsHint}},
+
 		{"sparse-indexes", &p.SparseIndexes, Exception | Allowance,
-			"accept a multi-platform index even if some of its platforms are missing"},
-		{"signers", &p.Signers, Guard, "serve only images that all these signers have signed"},
-		{"signed-tags", &p.SignedTags, Guard, "tags that may point only at signed images, such as 'v*'"},
-		{"scanned-tags", &p.ScannedTags, Guard, "tags that need a recent, complete scan, such as 'v*'"},
-		{"fail-on", &p.FailOn, 0, "lowest severity that --scanned-tags refuses: critical, high, medium, low or unknown"},
-		{"fixable", &p.Fixable, Exception, "with --scanned-tags, ignore the findings that have no fix"},
-		{"allow-unknown", &p.AllowUnknown, Exception, "with --scanned-tags, accept images that the scanner couldn't assess"},
+			"accept a multi-platform index even if some of its platforms are missing",
+			RuleInput{"other", "Accept indexes that lack some platforms", ""}},
+		{"signers", &p.Signers, Guard, "serve only images that all these signers have signed",
+			RuleInput{"signatures", "Signers", "Separate names with spaces. An image needs a signature from every signer."}},
+		{"signed-tags", &p.SignedTags, Guard, "tags that may point only at signed images, such as 'v*'",
+			RuleInput{"signatures", "Signed tags", "Tags that must point to signed images, such as v*."}},
+
+		{"scanned-tags", &p.ScannedTags, Guard, "tags that need a recent, complete scan, such as 'v*'",
+			RuleInput{"scans", "Scanned tags", "Tags that need a recent, complete scan, such as v*."}},
+		{"fail-on", &p.FailOn, Severity,
+			"lowest severity that --scanned-tags refuses: critical, high, medium, low or unknown",
+			RuleInput{"scans", "Minimum severity to block", ""}},
+		{"fixable", &p.Fixable, Exception, "with --scanned-tags, ignore the findings that have no fix",
+			RuleInput{"scans", "Ignore findings that have no fix", ""}},
+		{"allow-unknown", &p.AllowUnknown, Exception, "with --scanned-tags, accept images that the scanner couldn't assess",
+			RuleInput{"scans", "Accept images that the scanner couldn't assess", ""}},
 		{"trust", &p.Trust, Exception,
-			"with --scanned-tags, also honor the VEX statements of these accounts, or of upstream:NAME"},
-		{"max-scan-age", &p.MaxScanAge, Period | Limit, "how long a scan counts as recent, such as 3d (default 7d)"},
+			"with --scanned-tags, also honor the VEX statements of these accounts, or of upstream:NAME",
+			RuleInput{"scans", "Trusted VEX authors", "Account names or upstream:NAME, separated by spaces."}},
+		{"max-scan-age", &p.MaxScanAge, Period | Limit, "how long a scan counts as recent, such as 3d (default 7d)",
+			RuleInput{"scans", "Maximum scan age", "How long a scan counts as recent. The default is 7d."}},
 	}
 }
 
@@ -49,7 +73,15 @@ type RuleField struct {
 	Value  any
 	Traits RuleTraits
 	// Help is the text of the flag in the help.
-	Help string
+	Help  string
+	Input RuleInput
+}
+
+// RuleInput describes a rule's field in the web form. The type of the rule's value decides what kind of field it is.
+type RuleInput struct {
+	// Section is the part of the form: main, retention, untagged, signatures, scans or other.
+	Section     string
+	Label, Hint string
 }
 
 // RuleTraits is a set of the properties that rules can have.
@@ -70,6 +102,8 @@ const (
 	Endless
 	// Allowance marks a switch that is shown as "allowed" instead of "yes".
 	Allowance
+	// Severity marks a text that names the severity of a finding.
+	Severity
 )
 
 // These are the names of all rules, of those that make up a retention rule, and of the exceptions, in display order.
@@ -104,8 +138,8 @@ func (f RuleField) IsSet() bool {
 	return !isEmpty(value)
 }
 
-// texts formats a rule that is set for display.
-func (f RuleField) texts() []string {
+// Texts formats a rule that is set for display.
+func (f RuleField) Texts() []string {
 	switch value := f.Value.(type) {
 	case *[]string:
 		return *value

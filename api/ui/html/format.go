@@ -28,6 +28,8 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		"tagList":  l.tagList,
 		"lasts":    l.duration,
 
+		"ruleInputs": l.ruleInputs,
+
 		// These functions format values the same way in every language.
 		"number":        number,
 		"bytes":         func(n int64) string { return units.FormatSize(n) },

@@ -2,6 +2,7 @@ package html
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -119,6 +120,44 @@ func (f PolicyForm) URL() string {
 
 // RuleURL returns the address of the form for a scoped retention rule, or for a new one if tags is empty.
 func (f PolicyForm) RuleURL(tags string) string { return f.URL() + "&tags=" + url.QueryEscape(tags) }
+
+// ruleSection holds the fields of one section of the policy form.
+type ruleSection []*Field
+
+// InUse reports whether the section has something to show: a rule that is set, or what the visitor has entered.
+func (s ruleSection) InUse() bool {
+	return slices.ContainsFunc(s, func(field *Field) bool { return field.Form.Refused() || field.initial != "" })
+}
+
+// ruleInputs returns the fields for the rules in one section of the policy form. values is PolicyForm.Values.
+func (l *locale) ruleInputs(form Form, values map[string]string, section string) ruleSection {
+	var fields ruleSection
+	for _, rule := range new(client.Policy).Fields() {
+		if rule.Input.Section != section {
+			continue
+		}
+
+		field := form.Field(rule.Name, l.translate(rule.Input.Label))
+		field.Hint = l.translate(rule.Input.Hint)
+		field.initial = values[rule.Name]
+
+		switch rule.Value.(type) {
+		case *bool:
+			field.Sends = rule.Texts()[0]
+		case *int:
+			field.Type, field.Attributes = "number", `min="1"`
+		}
+
+		if rule.Is(client.Severity) {
+			addOption("", l.translate("not set"), field)
+			for _, severity := range []string{"critical", "high", "medium", "low", "unknown"} {
+				addOption(severity, l.translate(severity), field)
+			}
+		}
+		fields = append(fields, field)
+	}
+	return fields
+}
 
 // Preview shows what a policy change would do. Its Results hold only tags that would be deleted.
 type Preview struct {

@@ -1,7 +1,6 @@
 package html
 
 import (
-	"os"
 	"strings"
 	"testing"
 
@@ -10,14 +9,19 @@ import (
 
 // The form removes each rule for which it submits no value.
 func TestPolicyFormHasAnInputForEachRule(t *testing.T) {
-	template, err := os.ReadFile("files/policy.html")
+	renderer, err := New()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	page, err := renderer.Render(Frame{Language: "en"}, PolicyForm{Pattern: "team/**"})
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	for _, rule := range client.RuleNames {
-		if !strings.Contains(string(template), `$form.Field "`+rule+`"`) {
-			t.Errorf("policy.html has no input for the rule %s", rule)
+		if got := strings.Count(string(page.Body), ` name="`+rule+`"`); got != 1 {
+			t.Errorf("the form has %d inputs for the rule %s, want 1", got, rule)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package html
 
 import (
+	"cmp"
 	"io/fs"
 	"maps"
 	"regexp"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"pier/api/client"
 	"pier/test/kit/tier"
 )
 
@@ -27,13 +29,16 @@ func TestEveryTextHasKorean(t *testing.T) {
 		"outside its namespace, the robot can only pull",
 		"just now", "%d min ago", "%d h ago", "%d days ago", "%d weeks ago", "%d months ago", "%d years ago",
 		"%d days", "%d hours", "%s (except %s)",
-		"critical", "high", "medium", "low", "unknown", "Source", "Commit", "Builder",
+		"not set", "critical", "high", "medium", "low", "unknown", "Source", "Commit", "Builder",
 	} {
 		used[name] = true
 	}
 
 	for _, text := range noticeTexts {
 		used[text] = true
+	}
+	for _, rule := range new(client.Policy).Fields() {
+		used[rule.Input.Label], used[cmp.Or(rule.Input.Hint, rule.Input.Label)] = true, true
 	}
 	for _, s := range sections {
 		used[s.title] = true
