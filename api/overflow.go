@@ -132,7 +132,10 @@ func awaitAdmission(r *http.Request) error {
 	}
 
 	if !conn.tryPermit() {
+		// The flag outlasts a successful wait, or a new client could take the old slot and close this connection.
+		conn.overflow.queued.Store(true)
 		if err := conn.awaitPermit(r.Context()); err != nil {
+			conn.overflow.queued.Store(false)
 			return limits.ErrBusy
 		}
 	}
@@ -144,9 +147,6 @@ func awaitAdmission(r *http.Request) error {
 // awaitPermit waits for a regular permit until ctx ends or the overflow slot is lost. It tries to shed load right away,
 // and then once per second.
 func (c *connection) awaitPermit(ctx context.Context) (err error) {
-	c.overflow.queued.Store(true)
-	defer c.overflow.queued.Store(false)
-
 	var shedding sync.WaitGroup
 	defer shedding.Wait()
 
