@@ -1,6 +1,9 @@
 package promises
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // inputsWithoutCase gives the reason for each input that no inputCase covers. Apart from these, only the fields that
 // the OpenAPI document marks as readOnly have no case: they have no effect, so that clients can send back a response.
@@ -51,7 +54,7 @@ var imageCases = []inputCase{
 	}},
 	{calls: "/trash", before: []string{deleteSecond}, request: `{"tag":"2"}`, others: []string{`digest="FIRST"`}},
 	{calls: "/images/untagged", before: []string{deleteSecond}, request: `{"repository":"team/app"}`, others: []string{
-		`repository="other/app"`, `after="ffffffffffffffffff"`,
+		`repository="other/app"`, `after="` + strings.Repeat("ff", 64) + `"`, `!after="?"`,
 	}},
 	{calls: "/tag/history", request: `{"repository":"team/app","tag":"1"}`, others: []string{
 		`repository="other/app"`, `tag="2"`, `skip="1"`,
