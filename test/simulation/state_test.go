@@ -36,7 +36,7 @@ func (s *simulation) migrate() {
 	}
 
 	s.crash(s.anyNode())
-	s.heal()
+	s.boot(s.nodes...)
 	s.require(retryTimeout, "the state isn't migrated", func() error {
 		return call(s, s.anyNode(), client.SetPolicy, policy)
 	})
