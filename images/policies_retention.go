@@ -202,11 +202,11 @@ func describeForRetention(
 	manifests := inspect.NewReader(state, nil)
 	return retention.Repository{
 		Tags: tags,
-		IsBuildCache: func(d digest.Digest) (bool, error) {
+		CategoryOf: func(d digest.Digest) (inspect.Category, error) {
 			if err := ctx.Err(); err != nil {
-				return false, err
+				return inspect.Category{}, err
 			}
-			return manifests.IsBuildCache(repo, d)
+			return manifests.Category(ctx, repo, d)
 		},
 		IsInIndex: func(d digest.Digest) bool {
 			indexes, err := state.IndexesOf(repo, d, maxExaminedIndexes)
@@ -247,12 +247,12 @@ func (r *retentionRun) applyTo(ctx context.Context, repo oci.Repo, lists []InUse
 	}
 
 	// Reading manifests is the slow part of planning, so it ends with the team's time too.
-	isBuildCache := contents.IsBuildCache
-	contents.IsBuildCache = func(d digest.Digest) (bool, error) {
+	categoryOf := contents.CategoryOf
+	contents.CategoryOf = func(d digest.Digest) (inspect.Category, error) {
 		if err := r.checkTime(); err != nil {
-			return false, err
+			return inspect.Category{}, err
 		}
-		return isBuildCache(d)
+		return categoryOf(d)
 	}
 
 	plan := planRetention(repo, rules, contents)

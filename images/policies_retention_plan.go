@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/images/retention"
 	"pier/internal/oci"
 )
@@ -30,13 +31,13 @@ type retentionPlan struct {
 	holders []oci.Tag
 	// newestRank is the rank of the most recently pushed tag.
 	newestRank string
-	// isBuildCache remembers the manifests that the plan has decoded, which can have megabytes each.
-	isBuildCache func(digest.Digest) (bool, error)
+	// categoryOf remembers the manifests that the plan has decoded, which can have megabytes each.
+	categoryOf func(digest.Digest) (inspect.Category, error)
 }
 
 // planRetention applies rules to the result of ReadForRetention. The plan takes over the memory of contents.Tags.
 func planRetention(repo oci.Repo, rules fsm.Policy, contents retention.Repository) retentionPlan {
-	plan := retentionPlan{repo: repo, rules: rules, expired: contents.Tags[:0], isBuildCache: contents.IsBuildCache}
+	plan := retentionPlan{repo: repo, rules: rules, expired: contents.Tags[:0], categoryOf: contents.CategoryOf}
 	if len(contents.Tags) > 0 {
 		plan.newestRank = string(contents.Tags[0].Rank[:])
 	}
@@ -82,7 +83,7 @@ func (p retentionPlan) stillExpired(
 	if err != nil {
 		return nil, err
 	}
-	contents.IsBuildCache = p.isBuildCache
+	contents.CategoryOf = p.categoryOf
 
 	expiredRanks := make(map[oci.Tag][fsm.RankBytes]byte)
 	for i, decision := range retention.Decide(contents, rules) {

@@ -28,16 +28,9 @@ func (m Manifest) asBuildCache() (Manifest, bool) {
 	return cache, cache.Config.MediaType == oci.TypeBuildCacheConfig
 }
 
-// IsBuildCache reports whether a stored manifest is a BuildKit cache, in either form. It returns ErrUnreadable if the
-// manifest mentions a cache but doesn't decode, and the errors of fsm.State.Manifest.
-func (r *Reader) IsBuildCache(repo oci.Repo, d digest.Digest) (bool, error) {
-	size, err := r.buildCacheSize(repo, d, oci.MaxManifest)
-	return size > 0, err
-}
-
 // buildCacheSize returns the size of a build cache with all its blobs, or 0 for any other manifest. It returns
-// ErrUnreadable if it would have to read more than limit bytes.
-func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest, limit int64) (int64, error) {
+// ErrUnreadable if it would have to read more than MaxDecoded bytes.
+func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest) (int64, error) {
 	if known, ok := r.buildCaches.Get(d); ok {
 		return known.size, known.err
 	}
@@ -46,7 +39,7 @@ func (r *Reader) buildCacheSize(repo oci.Repo, d digest.Digest, limit int64) (in
 	if err != nil {
 		return 0, err
 	}
-	if info.Size > limit {
+	if info.Size > MaxDecoded {
 		return 0, ErrUnreadable
 	}
 	if info.Size > MaxListed {

@@ -99,9 +99,10 @@ func (v Display) LayerSet(d digest.Digest, platform string) map[digest.Digest]bo
 	return layers
 }
 
-// IsBuildCacheForDisplay is like IsBuildCache, but is false for a manifest that is unreadable, or too large for a list.
+// IsBuildCacheForDisplay reports whether a stored manifest is a BuildKit cache, in either form. It is false for a
+// manifest that is unreadable, or too large for a list.
 func (r *Reader) IsBuildCacheForDisplay(repo oci.Repo, d digest.Digest) bool {
-	size, _ := r.buildCacheSize(repo, d, MaxDecoded)
+	size, _ := r.buildCacheSize(repo, d)
 	return size > 0
 }
 
@@ -112,7 +113,7 @@ func (r *Reader) SizeForDisplay(repo oci.Repo, d digest.Digest, recorded int64) 
 		return recorded
 	}
 
-	size, _ := r.buildCacheSize(repo, d, MaxDecoded) // Only the recorded size is known for a deleted manifest.
+	size, _ := r.buildCacheSize(repo, d) // Only the recorded size is known for a deleted manifest.
 	return max(size, recorded)
 }
 

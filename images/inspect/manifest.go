@@ -140,10 +140,11 @@ var textTypes = regexp.MustCompile(`^text/|(json|xml)$`)
 func (m Manifest) declaresNoFileSystem() bool {
 	mayBeArchive := func(layer oci.Descriptor) bool { return !textTypes.MatchString(layer.MediaType) }
 	hasOnlyText := len(m.Layers) > 0 && !slices.ContainsFunc(m.Layers, mayBeArchive)
-	isModel := strings.HasPrefix(m.Config.MediaType, dockerModelPrefix)
 
-	return hasOnlyText || isModel || !MayBeImageConfig(m.Config.MediaType)
+	return hasOnlyText || m.isModel() || !MayBeImageConfig(m.Config.MediaType)
 }
+
+func (m Manifest) isModel() bool { return strings.HasPrefix(m.Config.MediaType, dockerModelPrefix) }
 
 // Entry is an index's reference to one manifest.
 type Entry struct {

@@ -33,6 +33,8 @@ type Reader struct {
 	files cache.LRU[digest.Digest, bool]
 	// buildCaches holds the results of buildCacheSize.
 	buildCaches cache.LRU[digest.Digest, measuredCache]
+	// categories holds the results of Category.
+	categories cache.LRU[digest.Digest, categorized]
 	// decodingLarge lets only one manifest of more than MaxListed bytes be decoded at a time, which can take ten times
 	// its size in memory.
 	decodingLarge sync.Mutex
@@ -48,6 +50,7 @@ func NewReader(state *fsm.State, openBlob func(context.Context, model.Blob) (io.
 		openBlob:    openBlob,
 		files:       cache.New[digest.Digest, bool](limits.CacheSize(maxCachedFiles)),
 		buildCaches: cache.New[digest.Digest, measuredCache](limits.CacheSize(maxCachedFiles)),
+		categories:  cache.New[digest.Digest, categorized](limits.CacheSize(maxCachedFiles)),
 		sboms:       cache.New[attestedIn, bool](limits.CacheSize(maxCachedFiles)),
 	}
 }

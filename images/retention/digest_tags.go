@@ -35,6 +35,6 @@ func isShielded(tag oci.Tag, rule fsm.RetentionRule) bool {
 }
 
 // isShieldedFromAll reports whether a tag is shielded from every rule.
-func isShieldedFromAll(tag oci.Tag, rules []splitRule) bool {
-	return !slices.ContainsFunc(rules, func(rule splitRule) bool { return !isShielded(tag, rule.images.RetentionRule) })
+func isShieldedFromAll(tag oci.Tag, rules []*ruleEvaluator) bool {
+	return !slices.ContainsFunc(rules, func(rule *ruleEvaluator) bool { return !isShielded(tag, rule.RetentionRule) })
 }

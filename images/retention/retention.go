@@ -15,19 +15,13 @@ type Repository struct {
 	// Tags lists all tags, in any order.
 	Tags []Tag
 
-	// IsBuildCache reports whether a manifest is a build cache. It is called only where that matters, because it may have
-	// to read the manifest. If it fails, the manifest's tags are kept.
-	IsBuildCache func(digest.Digest) (bool, error)
+	// CategoryOf says what kind of artifact a manifest is. It is called only where that matters, because it may have to
+	// read the manifest. If it fails, the manifest's tags are kept.
+	CategoryOf func(digest.Digest) (inspect.Category, error)
 	// IsInIndex reports whether an index lists an image. It is called only if a rule keeps aliases.
 	IsInIndex func(digest.Digest) bool
 	// UsedIn returns where a tag's image is running, or "" if the image isn't in use.
 	UsedIn func(Tag) string
-}
-
-// isImage reports whether a manifest is known not to be a build cache.
-func (r Repository) isImage(d digest.Digest) bool {
-	isCache, err := r.IsBuildCache(d)
-	return err == nil && !isCache
 }
 
 // Decision says what happens to one tag.
@@ -74,9 +68,8 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 	}
 
 	for i, tag := range repo.Tags {
-		decisions[i].HoldsPlace = slices.ContainsFunc(rules, func(rule splitRule) bool {
-			return rule.images.givesPlaceTo(tag.Digest) || rule.caches.givesPlaceTo(tag.Digest)
-		})
+		givesPlace := func(rule *ruleEvaluator) bool { return rule.givesPlaceTo(tag.Digest) }
+		decisions[i].HoldsPlace = slices.ContainsFunc(rules, givesPlace)
 	}
 	return decisions
 }
@@ -92,47 +85,32 @@ func newestFirst(tags []Tag) []int {
 	return order
 }
 
-// splitRule applies one rule to images and to build caches separately, so that a cache never takes an image's place.
-type splitRule struct{ images, caches *ruleEvaluator }
-
-func prepareRules(repo Repository, policy fsm.Policy) []splitRule {
+func prepareRules(repo Repository, policy fsm.Policy) []*ruleEvaluator {
 	keepsVersions := func(rule fsm.RetentionRule) bool { return rule.KeepVersions > 0 }
 
-	var imageVersions, cacheVersions []versionedTag
+	var versions map[inspect.Category][]versionedTag
 	if slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
-		versions := sortByVersion(repo.Tags)
-
-		imageVersions = versions[:0] // Most tags are images, so their list reuses the memory.
-		for _, tag := range versions {
-			if repo.isImage(tag.Digest) {
-				imageVersions = append(imageVersions, tag)
-			} else {
-				cacheVersions = append(cacheVersions, tag)
-			}
-		}
+		versions = rankVersions(repo)
 	}
 
-	var rules []splitRule
+	var rules []*ruleEvaluator
 	for _, rule := range policy.RetentionRules() {
-		images := newRuleEvaluator(rule, "image", imageVersions)
-		caches := newRuleEvaluator(rule, "build cache", cacheVersions)
+		evaluator := newRuleEvaluator(rule, versions)
 		if rule.KeepAliases {
-			images.findImages(policy, repo.Tags)
-			caches.keptFor = images.keptFor
+			evaluator.findImages(policy, repo.Tags)
 		}
 
-		rules = append(rules, splitRule{images: images, caches: caches})
+		rules = append(rules, evaluator)
 	}
 
 	return rules
 }
 
 // applyRules combines the verdicts of all rules on a tag.
-func applyRules(repo Repository, rules []splitRule, tag Tag) Decision {
+func applyRules(repo Repository, rules []*ruleEvaluator, tag Tag) Decision {
 	// Every rule must see the tag, even if another has kept it, so that the order of the rules doesn't affect the counts.
 	var toKeep, toDelete []string
-	for _, split := range rules {
-		rule := split.images
+	for _, rule := range rules {
 		isSelected := rule.Tags.Match(string(tag.Tag))
 		if !isSelected && !rule.selectedImages[tag.Digest] {
 			continue
@@ -145,17 +123,15 @@ func applyRules(repo Repository, rules []splitRule, tag Tag) Decision {
 			continue
 		}
 
+		var category inspect.Category
 		if rule.counts(tag.Tag) {
-			isCache, err := repo.IsBuildCache(tag.Digest)
-			if err != nil {
+			var err error
+			if category, err = repo.CategoryOf(tag.Digest); err != nil {
 				return keep("its manifest can't be read")
-			}
-			if isCache {
-				rule = split.caches
 			}
 		}
 
-		if keeps, why := rule.decideWithAliases(tag); keeps {
+		if keeps, why := rule.decideWithAliases(tag, category); keeps {
 			toKeep = append(toKeep, why+rule.scope)
 		} else if isSelected {
 			toDelete = append(toDelete, why+rule.scope)

@@ -11,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -104,17 +105,17 @@ func TestRetentionKeepsTheVersionsThatThePolicySelects(t *testing.T) {
 	}
 }
 
-// repositoryOf returns a repository without caches or indexes. Its tags are given with the newest first.
+// repositoryOf returns a repository that has only images, and no indexes. Its tags are given with the newest first.
 func repositoryOf(tags ...Tag) Repository {
 	for i := range tags {
 		copy(tags[i].Rank[:], fmt.Sprintf("%08d", i))
 	}
 
 	return Repository{
-		Tags:         tags,
-		IsBuildCache: func(digest.Digest) (bool, error) { return false, nil },
-		IsInIndex:    func(digest.Digest) bool { return false },
-		UsedIn:       func(Tag) string { return "" },
+		Tags:       tags,
+		CategoryOf: func(digest.Digest) (inspect.Category, error) { return inspect.Category{}, nil },
+		IsInIndex:  func(digest.Digest) bool { return false },
+		UsedIn:     func(Tag) string { return "" },
 	}
 }
 
@@ -217,28 +218,6 @@ func TestScopedRetentionMatchesModel(t *testing.T) {
 		})
 		if got := keptTags(repositoryWith(strings.Join(tags, " ")), policy); !slices.Equal(got, want) {
 			t.Fatalf("%+v keeps %v of %v, want %v", policy, got, tags, want)
-		}
-	}
-}
-
-func TestBuildCachesAreCountedSeparately(t *testing.T) {
-	repo := repositoryWith("new 4.0 3.0 2.0 1.0")
-	repo.IsBuildCache = func(d digest.Digest) (bool, error) {
-		if d == "new" {
-			return false, &fsm.DamagedManifestError{}
-		}
-		return d == "4.0" || d == "3.0", nil
-	}
-
-	for _, rule := range []fsm.RetentionRule{{KeepLast: 1}, {KeepVersions: 1}, {KeepLast: 1, KeepAliases: true}} {
-		rule.Tags = pattern.NewTagList("*")
-		policy := fsm.Policy{Retention: []fsm.RetentionRule{rule}}
-
-		if got, want := strings.Join(keptTags(repo, policy), " "), "new 4.0 2.0"; got != want {
-			t.Errorf("the rule %+v keeps %s, want %s", rule, got, want)
-		}
-		if higher, lower, found := FindInversion(repo, Decide(repo, policy)); found {
-			t.Errorf("the rule %+v warns that %s goes while %s stays, want no warning about a cache", rule, higher, lower)
 		}
 	}
 }

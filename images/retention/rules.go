@@ -10,25 +10,23 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
-// ruleEvaluator applies one retention rule either to the images or to the build caches of one repository.
+// ruleEvaluator applies one retention rule to the tags of one repository.
 type ruleEvaluator struct {
 	fsm.RetentionRule
 
-	// noun is what the reasons call the things that are counted.
-	noun string
 	// scope is added to each reason, to tell users which rule it comes from.
 	scope string
+	// tallies has a separate count for each kind of artifact, so that only an image displaces an image.
+	tallies map[inspect.Category]tally
 	// newest holds the images that KeepLast has kept so far.
 	newest map[digest.Digest]bool
-	// places counts those images, except that a tie counts once. tie is the push time that further images may share.
-	places int
-	tie    time.Time
-	// lowest is the lowest version that KeepVersions keeps.
-	lowest oci.Version
+	// lowest has the lowest version of each kind of artifact that KeepVersions keeps.
+	lowest map[inspect.Category]oci.Version
 	// highest holds the images that KeepVersions keeps, with all their tags. Each image maps to a version for which it
 	// is kept, which is a release if there is one.
 	highest map[digest.Digest]oci.Version
@@ -38,13 +36,21 @@ type ruleEvaluator struct {
 	keptFor        map[digest.Digest]oci.Tag
 }
 
-// newRuleEvaluator prepares a rule, given the repository's version tags with the highest first.
-func newRuleEvaluator(rule fsm.RetentionRule, noun string, versions []versionedTag) *ruleEvaluator {
+// tally is how far KeepLast has counted one kind of artifact.
+type tally struct {
+	// places counts the kept images, except that a tie counts once.
+	places int
+	// tie is the push time that further images may share.
+	tie time.Time
+}
+
+// newRuleEvaluator prepares a rule, given the result of rankVersions.
+func newRuleEvaluator(rule fsm.RetentionRule, versions map[inspect.Category][]versionedTag) *ruleEvaluator {
 	e := &ruleEvaluator{
 		RetentionRule: rule,
-		noun:          noun,
+		tallies:       make(map[inspect.Category]tally),
 		newest:        make(map[digest.Digest]bool),
-		lowest:        oci.Version{IsBare: true, IsPrerelease: true}, // This value is lower than any real version.
+		lowest:        make(map[inspect.Category]oci.Version),
 		highest:       make(map[digest.Digest]oci.Version),
 	}
 
@@ -54,7 +60,9 @@ func newRuleEvaluator(rule fsm.RetentionRule, noun string, versions []versionedT
 
 	if rule.KeepVersions > 0 {
 		isUnselected := func(tag versionedTag) bool { return !rule.Tags.Match(string(tag.Tag)) }
-		e.findHighest(slices.DeleteFunc(slices.Clone(versions), isUnselected))
+		for category, ranked := range versions {
+			e.findHighest(category, slices.DeleteFunc(slices.Clone(ranked), isUnselected))
+		}
 	}
 	return e
 }
@@ -86,8 +94,8 @@ func (e *ruleEvaluator) givesPlaceTo(image digest.Digest) bool {
 }
 
 // decideWithAliases is like decide, but also applies KeepAliases.
-func (e *ruleEvaluator) decideWithAliases(info Tag) (keep bool, reason string) {
-	keep, reason = e.decide(info)
+func (e *ruleEvaluator) decideWithAliases(info Tag, category inspect.Category) (keep bool, reason string) {
+	keep, reason = e.decide(info, category)
 	if keep && e.KeepAliases {
 		e.keptFor[info.Digest] = info.Tag
 	}
@@ -99,38 +107,40 @@ func (e *ruleEvaluator) decideWithAliases(info Tag) (keep bool, reason string) {
 }
 
 // decide applies the rule to a tag that it selects. It must be called for each such tag, newest first.
-func (e *ruleEvaluator) decide(info Tag) (keep bool, reason string) {
+func (e *ruleEvaluator) decide(info Tag, category inspect.Category) (keep bool, reason string) {
 	if keep, reason := e.keepsByName(info); keep {
 		return true, reason
 	}
 
-	if !e.tie.IsZero() && info.Pushed().Equal(e.tie) && !e.newest[info.Digest] {
+	count := e.tallies[category]
+	if !count.tie.IsZero() && info.Pushed().Equal(count.tie) && !e.newest[info.Digest] {
 		e.newest[info.Digest] = true
-		return true, "imported with the same date as " + among(e.KeepLast, "newest "+e.noun)
+		return true, "imported with the same date as " + amongNewest(e.KeepLast, category)
 	}
 
-	if e.places < e.KeepLast && !e.newest[info.Digest] {
+	if count.places < e.KeepLast && !e.newest[info.Digest] {
 		e.newest[info.Digest] = true
-		e.places++
+		count.places++
 
 		// The order of copied tags with the same date comes only from their names.
 		if info.isCopy {
-			e.tie = info.Pushed()
+			count.tie = info.Pushed()
 		}
+		e.tallies[category] = count
 	}
 	if e.newest[info.Digest] {
-		return true, among(e.KeepLast, "newest "+e.noun)
+		return true, amongNewest(e.KeepLast, category)
 	}
 
-	if version, isKept := e.keptVersion(info); isKept {
-		return true, e.versionReason(version)
+	if version, isKept := e.keptVersion(info, category); isKept {
+		return true, e.versionReason(version, category)
 	}
 
 	if keep, reason := e.keepsByUse(info); keep {
 		return true, reason
 	}
 
-	return false, deletionReason(e.RetentionRule, e.noun, unusedFor(info))
+	return false, deletionReason(e.RetentionRule, category, unusedFor(info))
 }
 
 // keepsUncounted applies only KeepTags and KeepUsed, for which a tag takes no other tag's place.
@@ -161,13 +171,13 @@ func (e *ruleEvaluator) keepsByUse(info Tag) (keep bool, reason string) {
 func unusedFor(info Tag) string { return english.Plural(int(info.Unused/24), "day", "") }
 
 // deletionReason explains to users why a retention rule doesn't keep a tag.
-func deletionReason(rule fsm.RetentionRule, noun, unusedFor string) string {
+func deletionReason(rule fsm.RetentionRule, category inspect.Category, unusedFor string) string {
 	var unmet []string
 	if rule.KeepLast > 0 {
-		unmet = append(unmet, "not "+among(rule.KeepLast, "newest "+noun))
+		unmet = append(unmet, "not "+amongNewest(rule.KeepLast, category))
 	}
 	if rule.KeepVersions > 0 {
-		unmet = append(unmet, "not "+among(rule.KeepVersions, "highest version"))
+		unmet = append(unmet, "not "+amongHighest(rule.KeepVersions, category))
 	}
 	if rule.KeepUsed > 0 {
 		unmet = append(unmet, "not used for "+unusedFor)
@@ -178,6 +188,36 @@ func deletionReason(rule fsm.RetentionRule, noun, unusedFor string) string {
 	}
 
 	return strings.Join(unmet, ", and ")
+}
+
+// amongNewest returns a phrase such as "one of the 3 newest charts".
+func amongNewest(n int, category inspect.Category) string {
+	noun, qualifier := describe(category)
+	return among(n, "newest "+noun) + qualifier
+}
+
+// amongHighest returns a phrase such as "one of the 3 highest chart versions".
+func amongHighest(n int, category inspect.Category) string {
+	if category.IsImage() {
+		return among(n, "highest version")
+	}
+
+	noun, qualifier := describe(category)
+	return among(n, "highest "+noun+" version") + qualifier
+}
+
+// describe returns the noun for a kind of artifact, and the words that must follow to tell it from other kinds.
+func describe(category inspect.Category) (noun, qualifier string) {
+	noun = category.Name()
+	if noun == "" {
+		noun = "artifact"
+		qualifier = fmt.Sprintf(" of type %+q", category.Type)
+	}
+
+	if category.IsAttached {
+		noun = "attached " + noun
+	}
+	return noun, qualifier
 }
 
 // among returns a phrase such as "one of the 3 newest images", or "the newest image" if n is 1.

@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -51,14 +52,14 @@ func TestImagesThatAreNeededKeepTheirTags(t *testing.T) {
 			"an unselected alias has a lower version", rule(versions, "v*"), "v2.0 1.5=v1.0",
 			"delete: not the highest version (rule for v*)",
 		},
-		{"unreadable, and maybe a cache", rule(last, "*"), "new damaged", "keep: its manifest can't be read"},
+		{"unreadable, and of an unknown kind", rule(last, "*"), "new damaged", "keep: its manifest can't be read"},
 		{"unreadable, but nothing is counted", rule(byName, "*"), "damaged", "delete: matches no pattern to keep"},
 	} {
 		repo := repositoryWith(test.images)
 		repo.IsInIndex = func(d digest.Digest) bool { return d == "platform" }
 		repo.UsedIn = func(tag Tag) string { return map[oci.Tag]string{"used": "production"}[tag.Tag] }
-		repo.IsBuildCache = func(d digest.Digest) (bool, error) {
-			return false, map[digest.Digest]error{"damaged": errors.New("damaged")}[d]
+		repo.CategoryOf = func(d digest.Digest) (inspect.Category, error) {
+			return inspect.Category{}, map[digest.Digest]error{"damaged": errors.New("damaged")}[d]
 		}
 
 		if got := lastVerdict(repo, test.policy); got != test.want {
@@ -108,9 +109,9 @@ func TestOnlyImportedTagsWithTheSameDateShareAPlace(t *testing.T) {
 // Each manifest takes a read of the state, which adds up in a large repository.
 func TestManifestsAreReadOnlyForRulesThatCountImages(t *testing.T) {
 	repo := repositoryWith("2.0 1.0")
-	repo.IsBuildCache = func(d digest.Digest) (bool, error) {
+	repo.CategoryOf = func(d digest.Digest) (inspect.Category, error) {
 		t.Errorf("--keep-used reads the manifest of %s, want no reads", d)
-		return false, nil
+		return inspect.Category{}, nil
 	}
 
 	Decide(repo, fsm.Policy{KeepUsed: 24})

@@ -8,6 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/fsm"
+	"pier/images/inspect"
 	"pier/internal/oci"
 )
 
@@ -28,16 +29,24 @@ func (t versionedTag) isAbove(other versionedTag) bool {
 	return other.Tag == "" || t.version.Compare(other.version) > 0
 }
 
-// sortByVersion returns the tags that are version numbers, highest first, and then by name.
-func sortByVersion(tags []Tag) []versionedTag {
-	var versions []versionedTag
-	for _, info := range tags {
-		if tag, isVersion := asVersion(info); isVersion {
-			versions = append(versions, tag)
+// rankVersions returns the tags that are version numbers for each kind of artifact, highest first, and then by name. It
+// leaves out the tags whose manifests can't be read.
+func rankVersions(repo Repository) map[inspect.Category][]versionedTag {
+	versions := make(map[inspect.Category][]versionedTag)
+	for _, info := range repo.Tags {
+		tag, isVersion := asVersion(info)
+		if !isVersion {
+			continue
+		}
+
+		if category, err := repo.CategoryOf(tag.Digest); err == nil {
+			versions[category] = append(versions[category], tag)
 		}
 	}
 
-	slices.SortFunc(versions, highestFirst)
+	for _, ranked := range versions {
+		slices.SortFunc(ranked, highestFirst)
+	}
 	return versions
 }
 
@@ -46,22 +55,25 @@ func highestFirst(a, b versionedTag) int {
 	return cmp.Or(b.version.Compare(a.version), cmp.Compare(a.Tag, b.Tag))
 }
 
-// findHighest works out which versions KeepVersions keeps. A tag with an unknown suffix may be a release, such as
-// 1.4-r2, or the build of a branch, such as 1.5-next.1. The releases are therefore counted both with and without such
-// tags, and the count that keeps more wins.
-func (e *ruleEvaluator) findHighest(versions []versionedTag) {
+// findHighest works out which versions of one kind of artifact KeepVersions keeps. A tag with an unknown suffix may be
+// a release, such as 1.4-r2, or the build of a branch, such as 1.5-next.1. The releases are therefore counted both with
+// and without such tags, and the count that keeps more wins.
+func (e *ruleEvaluator) findHighest(category inspect.Category, versions []versionedTag) {
+	limit := oci.Version{IsBare: true, IsPrerelease: true} // This value is lower than any real version.
+
 	mayBeRelease := func(v oci.Version) bool { return !v.IsPrerelease }
 	if lowest, count := countReleases(versions, e.KeepVersions, mayBeRelease); count == e.KeepVersions {
-		e.lowest = lowest
+		limit = lowest
 	}
 
 	lowest, count := countReleases(versions, e.KeepVersions, oci.Version.IsKnownRelease)
-	if count > 0 && lowest.Compare(e.lowest) < 0 {
-		e.lowest = lowest
+	if count > 0 && lowest.Compare(limit) < 0 {
+		limit = lowest
 	}
+	e.lowest[category] = limit
 
 	for _, tag := range versions {
-		if tag.version.Compare(e.lowest) < 0 {
+		if tag.version.Compare(limit) < 0 {
 			continue
 		}
 
@@ -95,7 +107,7 @@ func countReleases(versions []versionedTag, limit int, isRelease func(oci.Versio
 }
 
 // keptVersion reports whether KeepVersions keeps a tag, and returns the version for which it does so.
-func (e *ruleEvaluator) keptVersion(info Tag) (oci.Version, bool) {
+func (e *ruleEvaluator) keptVersion(info Tag, category inspect.Category) (oci.Version, bool) {
 	if e.KeepVersions <= 0 {
 		return oci.Version{}, false
 	}
@@ -105,26 +117,26 @@ func (e *ruleEvaluator) keptVersion(info Tag) (oci.Version, bool) {
 
 	// With KeepAliases, the rule also sees tags that it doesn't select, and whose versions it hasn't ranked.
 	version, isVersion := oci.ParseVersion(info.Tag)
-	return version, isVersion && version.Compare(e.lowest) >= 0
+	return version, isVersion && version.Compare(e.lowest[category]) >= 0
 }
 
 // versionReason explains to users why KeepVersions keeps a version. A pre-release has its own reason, because it
 // doesn't count as one of the highest versions.
-func (e *ruleEvaluator) versionReason(version oci.Version) string {
+func (e *ruleEvaluator) versionReason(version oci.Version, category inspect.Category) string {
 	switch {
 	case !version.IsPrerelease:
-		return among(e.KeepVersions, "highest version")
+		return amongHighest(e.KeepVersions, category)
 	case e.KeepVersions == 1:
 		return "a pre-release with no higher release"
 	}
 	return fmt.Sprintf("a pre-release with fewer than %d higher releases", e.KeepVersions)
 }
 
-// FindInversion reports whether the result of Decide deletes a version while it keeps a lower one. That can happen with
-// time-based rules if old versions were pushed last. It returns the highest deleted version, and the next lower version
-// that is kept.
+// FindInversion reports whether the result of Decide deletes a version while it keeps a lower one of the same kind of
+// artifact. That can happen with time-based rules if old versions were pushed last. It returns the highest such deleted
+// version, and the next lower version that is kept.
 func FindInversion(repo Repository, decisions []Decision) (deleted, kept oci.Tag, found bool) {
-	var highestDeleted versionedTag
+	highestDeleted := make(map[inspect.Category]versionedTag)
 	highestKept := make(map[digest.Digest]versionedTag)
 
 	for _, i := range newestFirst(repo.Tags) {
@@ -133,33 +145,48 @@ func FindInversion(repo Repository, decisions []Decision) (deleted, kept oci.Tag
 		switch {
 		case !isVersion || decisions[i].Unselected:
 			// It is no inversion if a rule for 2.* deletes some of its tags, and leaves 1.0 alone.
-		case decisions[i].Keep && tag.isAbove(highestKept[tag.Digest]):
-			highestKept[tag.Digest] = tag
-		case !decisions[i].Keep && tag.isAbove(highestDeleted) && repo.isImage(tag.Digest):
-			highestDeleted = tag
+		case decisions[i].Keep:
+			if tag.isAbove(highestKept[tag.Digest]) {
+				highestKept[tag.Digest] = tag
+			}
+		default:
+			if category, err := repo.CategoryOf(tag.Digest); err == nil && tag.isAbove(highestDeleted[category]) {
+				highestDeleted[category] = tag
+			}
 		}
 	}
 
-	if highestDeleted.Tag == "" {
+	if len(highestDeleted) == 0 {
+		return "", "", false
+	}
+	return highestInversion(repo, highestDeleted, highestKept)
+}
+
+// inversion is a deleted version, together with a lower one that is kept.
+type inversion struct{ deleted, kept versionedTag }
+
+// highestInversion completes FindInversion, given the highest deleted version of each kind of artifact, and the highest
+// version of each kept image.
+func highestInversion(
+	repo Repository, highestDeleted map[inspect.Category]versionedTag, highestKept map[digest.Digest]versionedTag,
+) (deleted, kept oci.Tag, found bool) {
+	var all []inversion
+	for _, tag := range highestKept {
+		category, err := repo.CategoryOf(tag.Digest)
+		limit, hasDeletion := highestDeleted[category]
+
+		isComparable := err == nil && hasDeletion && tag.version.IsBare == limit.version.IsBare
+		if isComparable && limit.isAbove(tag) {
+			all = append(all, inversion{deleted: limit, kept: tag})
+		}
+	}
+
+	if len(all) == 0 {
 		return "", "", false
 	}
 
-	closest := closestBelow(repo, highestDeleted, highestKept)
-	return highestDeleted.Tag, closest, closest != ""
-}
-
-// closestBelow returns the highest of the candidates that is an image with a lower version than limit, or "".
-func closestBelow(repo Repository, limit versionedTag, candidates map[digest.Digest]versionedTag) oci.Tag {
-	var below []versionedTag
-	for _, tag := range candidates {
-		isComparable := tag.version.IsBare == limit.version.IsBare
-		if isComparable && limit.isAbove(tag) && repo.isImage(tag.Digest) {
-			below = append(below, tag)
-		}
-	}
-
-	if len(below) == 0 {
-		return ""
-	}
-	return slices.MinFunc(below, highestFirst).Tag
+	highest := slices.MinFunc(all, func(a, b inversion) int {
+		return cmp.Or(highestFirst(a.deleted, b.deleted), highestFirst(a.kept, b.kept))
+	})
+	return highest.deleted.Tag, highest.kept.Tag, true
 }

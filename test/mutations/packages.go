@@ -3,7 +3,7 @@ package main
 // targets lists the packages that decide without I/O. If a package's results improve, record the new ones.
 var targets = []target{
 	{dir: "images/retention", minScore: 100, maxUncovered: 4, equivalents: []equivalent{
-		{"versions.go", "if count > 0 && lowest.Compare(e.lowest) <= 0 {", "It replaces a version with an equal one."},
+		{"versions.go", "if count > 0 && lowest.Compare(limit) <= 0 {", "It replaces a version with an equal one."},
 	}},
 	{dir: "images/signature", minScore: 100, maxUncovered: 1},
 	{dir: "internal/outcome", minScore: 100, maxUncovered: 4},

@@ -127,7 +127,7 @@ var bugs = []bug{
 		{"images/retention/retention.go", "isSelected := rule.", "isSelected := true || rule."},
 	}},
 	{"build-caches-displace-images", []edit{
-		{"images/retention/retention.go", "rule = split.caches", "rule = split.images"},
+		{"images/inspect/categories.go", "return oci.TypeBuildCacheConfig", `return ""`},
 	}},
 	{"owner-overrides-the-administrators", []edit{
 		{"fsm/policies_layers.go", "if specific.Namespace != p.Namespace {", "if false {"},

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"maps"
 	"path"
 	"slices"
 	"testing"
@@ -11,7 +12,7 @@ import (
 )
 
 // The model of retention follows docs/guides/retention.md and docs/reference/policies.md, and shares no code with Pier.
-// Each tag has its own image or build cache.
+// Each tag has its own image, build cache or chart.
 
 // branchBuild is a version tag with an unknown suffix, whose number is higher than that of every release.
 const branchBuild = "2.0-next.1"
@@ -75,6 +76,15 @@ func newBuildCache(repo, tag string) image {
 	return image{Repo: repo, Tag: tag, Blobs: blobs, Manifest: cache.Root.Body, Digest: cache.Root.Digest}
 }
 
+func newChart(repo, tag string) image {
+	config := testimage.NewBlob("application/vnd.cncf.helm.config.v1+json", testimage.RandomConfig().Body)
+	content := testimage.NewBlob("application/vnd.cncf.helm.chart.content.v1.tar+gzip", testimage.RandomBytes(100))
+	chart := testimage.Manifest{Config: config.Descriptor, Layers: testimage.Descriptors(content)}.Build()
+
+	blobs := testimage.ByDigest(config, content)
+	return image{Repo: repo, Tag: tag, Blobs: blobs, Manifest: chart.Body, Digest: chart.Digest}
+}
+
 // applyScopedRetention pushes random tags, and lets the owner or an administrator set random rules for them. Retention
 // must delete exactly the tags that the model expects.
 func applyScopedRetention(s *simulation) bool {
@@ -83,23 +93,27 @@ func applyScopedRetention(s *simulation) bool {
 
 	tags := shuffled(s, retentionTags)[:7]
 
-	var imageTags, cacheTags []string
+	tagsByKind := make(map[string][]string)
 	for _, tag := range tags {
-		img := newImage(policy.Pattern, tag)
-		if s.oneIn(3) {
-			img = newBuildCache(policy.Pattern, tag)
-			cacheTags = append(cacheTags, tag)
-		} else {
-			imageTags = append(imageTags, tag)
+		img, kind := newImage(policy.Pattern, tag), "image"
+		switch s.random.IntN(5) {
+		case 0:
+			img, kind = newBuildCache(policy.Pattern, tag), "cache"
+		case 1:
+			img, kind = newChart(policy.Pattern, tag), "chart"
 		}
+		tagsByKind[kind] = append(tagsByKind[kind], tag)
 
 		if s.push(via, img) != nil {
 			return false
 		}
 	}
 
-	// Images and build caches are counted separately.
-	expired := slices.Concat(expiredTags(policy.Retention, imageTags), expiredTags(policy.Retention, cacheTags))
+	// Each kind of artifact is counted separately.
+	var expired []string
+	for _, kind := range slices.Sorted(maps.Keys(tagsByKind)) {
+		expired = append(expired, expiredTags(policy.Retention, tagsByKind[kind])...)
+	}
 
 	var deletions []image
 	for _, tag := range expired {
