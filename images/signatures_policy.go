@@ -65,7 +65,7 @@ func (c *check) unsigned(image Reference, missing []string, rule fsm.SignerRule)
 func (s *Signatures) Refused() int64 { return s.refused.Load() }
 
 // admit enforces the signature policy on a pull of ref.Digest, which may have been requested by ref.Tag. A caller that
-// may push, or that is scanning, gets a warning instead of an error.
+// may push, or that is scanning, gets a warning instead of an error, unless it is a container runtime.
 func (s *Signatures) admit(
 	ctx context.Context, caller propose.Caller, ref Reference, upstream Upstream,
 ) (warning *UnsignedError, err error) {
@@ -82,7 +82,8 @@ func (s *Signatures) admit(
 	}
 
 	// Catch up before rejecting the pull, because the image may have just been signed through another node.
-	onlyWarns := caller.Permissions.MayReadUnsigned(ref.Repo, caller.Scans(ref.Repo), unsigned.imposed)
+	isExempt := caller.Permissions.MayReadUnsigned(ref.Repo, caller.Scans(ref.Repo), unsigned.imposed)
+	onlyWarns := isExempt && !caller.IsRuntime
 	if !onlyWarns {
 		if _, err := s.log.Wait(ctx, caller, propose.Latest); err != nil {
 			return nil, err

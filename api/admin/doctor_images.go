@@ -33,8 +33,8 @@ func (ss signers) check(control *httpguard.Control) []client.Finding {
 				"add the signer with `pier policy signer add`, or change the policy"))
 		case isOpen:
 			findings = append(findings, client.Warning(check,
-				client.Textf("the policy of %s doesn't block unsigned images, "+
-					"since everyone may push, and clients that may push are exempt", policy.Pattern),
+				client.Textf("the policy of %s blocks unsigned images only for container runtimes, "+
+					"since everyone may push", policy.Pattern),
 				"turn access control on with `pier access enable`"))
 		default:
 			findings = append(findings, client.Fine(check, "all signers of the policy exist"))

@@ -48,7 +48,7 @@ func (h *manifests) get(w http.ResponseWriter, r *http.Request, rt route, s *htt
 		warnStale(w, found.Stale)
 	}
 	if found.Unsigned != nil && !s.Who().Scans(rt.repo) {
-		s.Request.Warn("only callers with the push permission can pull this image: " + found.Unsigned.Error())
+		s.Request.Warn("container runtimes and accounts that may only pull don't get this image: " + found.Unsigned.Error())
 	}
 
 	if err := h.confirm(w, r, rt, s, found); err != nil {

@@ -25,7 +25,7 @@ import (
 // regclient 0.11, the library of regctl, asks for the push scope only after its HEAD request, whatever it intends.
 // It copies from a digest and deletes one without a HEAD request, so it can still do both if that request is refused.
 
-// intent says why a client asks whether a manifest exists. The values are those of model.HeaderPushing.
+// intent says why a client asks for a manifest. The values are those of model.HeaderPushing.
 type intent string
 
 const (
@@ -35,16 +35,12 @@ const (
 	maybePushing intent = "maybe"
 )
 
-func isManifestCheck(r *http.Request, rt route) bool {
-	return r.Method == http.MethodHead && rt.kind == kindManifest
-}
-
 // confirm returns images.ErrPushAgain if a request is a pusher's HEAD, and the manifest that was found for it needs
 // another push. It does nothing for any other request.
 func (h *manifests) confirm(
 	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, found images.Resolved,
 ) error {
-	if !isManifestCheck(r, rt) {
+	if r.Method != http.MethodHead {
 		return nil
 	}
 
@@ -72,7 +68,7 @@ func (h *manifests) confirm(
 	return err
 }
 
-// intentOf works out why a client has sent a HEAD request for a manifest.
+// intentOf works out why a client asks for a manifest.
 func intentOf(r *http.Request, rt route, token httpguard.TokenPurpose) intent {
 	if rt.ns != "" {
 		return lookingUp // A mirror only serves pulls.
@@ -94,7 +90,7 @@ func intentOf(r *http.Request, rt route, token httpguard.TokenPurpose) intent {
 		return pushing
 	case token.HasToken:
 		return lookingUp
-	case acceptsOneType(r), strings.Contains(r.UserAgent(), "go-containerregistry"):
+	case isContainerdPush(r), strings.Contains(r.UserAgent(), "go-containerregistry"):
 		return pushing
 	case isORAS:
 		return maybePushing
@@ -103,10 +99,11 @@ func intentOf(r *http.Request, rt route, token httpguard.TokenPurpose) intent {
 	}
 }
 
-// acceptsOneType reports whether a request has the Accept header of containerd's pusher.
-func acceptsOneType(r *http.Request) bool {
+// isContainerdPush reports whether a request has the method and the Accept header of containerd's pusher. Its puller
+// sends the same header with a GET.
+func isContainerdPush(r *http.Request) bool {
 	accept := r.Header.Values("Accept")
-	if len(accept) != 1 {
+	if r.Method != http.MethodHead || len(accept) != 1 {
 		return false
 	}
 

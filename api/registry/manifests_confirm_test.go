@@ -47,7 +47,7 @@ func TestPushersAreToldFromPullers(t *testing.T) {
 	} {
 		header := http.Header{"User-Agent": {c.agent}, "Accept": {c.accept}, model.HeaderPushing: {c.declared}}
 
-		if got := intentOf(&http.Request{Header: header}, c.route, c.token); got != c.want {
+		if got := intentOf(&http.Request{Method: http.MethodHead, Header: header}, c.route, c.token); got != c.want {
 			t.Errorf("%s: the intent is %q, want %q", name, got, c.want)
 		}
 	}

@@ -133,8 +133,7 @@ func retryableByPodman(r *http.Request, err error) error {
 // isPodmanPush reports whether a request is part of a push by Podman, Buildah or skopeo. Podman names their common
 // library in the User-Agent header.
 func isPodmanPush(r *http.Request) bool {
-	product, _, _ := strings.Cut(r.UserAgent(), "/")
-	return isWrite(r) && slices.Contains([]string{"containers", "Buildah", "skopeo"}, product)
+	return isWrite(r) && slices.Contains([]string{"containers", "buildah", "skopeo"}, productOf(r))
 }
 
 func (h *Registry) serveClient(w http.ResponseWriter, r *http.Request) error {

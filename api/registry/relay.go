@@ -257,7 +257,7 @@ func (h *base) relayRequest(
 	}
 
 	// The other node doesn't learn the scopes of the client's token.
-	if isManifestCheck(r, rt) {
+	if rt.kind == kindManifest && !isWrite(r) {
 		out.Header.Set(model.HeaderPushing, string(intentOf(r, rt, s.TokenPurpose(rt.repo))))
 	}
 

@@ -23,6 +23,7 @@ func (h *base) resolve(
 ) (images.Resolved, error) {
 	caller := s.Who()
 	caller.Inspecting = r.Header.Get(model.HeaderInspect) != ""
+	caller.IsRuntime = isRuntimePull(r, rt, s)
 
 	mirrored := h.mirrorFor(rt, s)
 	if mirrored == nil {

@@ -10,7 +10,8 @@ const HeaderPushed = "Pier-Pushed"
 const HeaderInspect = "Pier-Inspect"
 
 // HeaderPushing says with the value "true" that the sender of a HEAD request for a manifest will skip its push if the
-// manifest exists. With "false", it says that the sender only looks the manifest up.
+// manifest exists. With "false", it says that the sender only looks the manifest up. A node also sets it on a
+// GET that it relays, in place of the scopes of the client's token.
 const HeaderPushing = "Pier-Pushing"
 
 // HeaderPushAgain is in the response to a pusher's HEAD request for a tag, if the request has HeaderInspect and the

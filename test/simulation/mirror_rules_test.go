@@ -143,6 +143,14 @@ func mirrorUnsignedImage(s *simulation) bool {
 	repo := s.newName("ruled/signed/lib")
 	s.publishForbiddenImage(newImage(repo, "debug"), "is not signed")
 
+	// The node's own client may push, which must not help a container runtime.
+	via := s.anyNode()
+	target := "/v2/" + repo + "/manifests/debug"
+	_, _, err := via.registry.Want(http.StatusOK, http.MethodGet, target, nil, "User-Agent", "containerd/v2.1.0")
+	if err == nil {
+		s.failf("%s served the unsigned image %s:debug to containerd, want a refusal", via, repo)
+	}
+
 	signed := newImage(repo, "release")
 	signature := s.hub.key.Sign(signed.Digest)
 	s.hub.publish(signed)

@@ -17,6 +17,7 @@ import (
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
+	"pier/test/kit/ociclient"
 	"pier/test/kit/tier"
 	"pier/test/kit/upstream"
 )
@@ -262,5 +263,27 @@ func TestSecondPierRelaysASignatureRefusal(t *testing.T) {
 				t.Errorf("the response for %s = %s, want it to say that the image is not signed by vendor", ref, body)
 			}
 		}
+	})
+}
+
+func TestRuntimeOfAPusherGetsOnlySignedMirroredImages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := start(t, 1, nil)
+		key := s.demandSignatures()
+		signed := s.publish("app", "1", 100)
+		s.publish("app", "debug", 100)
+		s.putArtifact("app", key.Sign(signed.Digest))
+
+		root := s.Nodes[0].As(ociclient.Basic("root", "a long password"))
+		want := func(status int, tag, agent string) {
+			t.Helper()
+			_, _, err := root.Want(status, http.MethodGet, "/v2/hub/app/manifests/"+tag, nil, "User-Agent", agent)
+			s.Must(err)
+		}
+
+		want(403, "debug", "containerd/v2.1.0")
+		want(200, "debug", "skopeo/1.9.3")
+		want(403, "debug", "containerd/v2.1.0")
+		want(200, "1", "containerd/v2.1.0")
 	})
 }
