@@ -95,6 +95,7 @@ var commandTable = []commandRow{
 	75:  {AddDocument{}, 2, ungated, ordinary},
 	76:  {PauseWebhook{}, 2, ungated, ordinary},
 	80:  {EditPolicy{}, 2, ungated, ordinary},
+	81:  {EditPolicies{}, 6, ungated, ordinary},
 	91:  {AuditMembers{}, 2, ungated, Membership},
 	95:  {UndeleteManifest{}, 2, gated, undeletes},
 	96:  {UndeleteTags{}, 2, gated, undeletes},

@@ -106,6 +106,13 @@ func exampleCommands() []Command {
 		ConfirmObject{Key: "k", Began: 1},
 		EditProvider{Name: "p", Body: []byte("{}"), Expected: 3, OnlyGroups: []string{"dev"}},
 		LogOutUser{Name: "alice"},
+		EditPolicies{
+			Edits: []EditScanPolicy{{
+				Edit: EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a/**", Except: []string{"a/b"}}}},
+				Scan: ScanPolicy{MaxAge: 72},
+			}},
+			Records: []AuditRecord{{ID: "id", Share: []string{AuditOwners, "a"}, Body: []byte("{}")}},
+		},
 		WakeUntagged{Repo: "a", UsedBefore: 1},
 		RecordLoginGroups{User: "alice", Groups: "dev ops"},
 		RecordRobotUses{Uses: []RobotUse{{Name: "a", Generation: 3, At: 1e12}}},

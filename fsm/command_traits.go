@@ -136,8 +136,8 @@ func (cmd SweepBatch) traitsOfFields() Traits {
 
 func (cmd SweepExcept) traitsOfFields() Traits { return cmd.Batch.traitsOfFields() }
 
-// A policy takes access away if it requires signers. Whoever removes signers has to find out whether those of a
-// broader policy then apply instead.
+// A policy takes access away if it requires signers. Whoever removes signers or changes exceptions has to find out
+// whether other signers apply from then on.
 func (cmd EditPolicy) traitsOfFields() Traits {
 	if len(cmd.Put.Policy.Signers) > 0 {
 		return Revokes
@@ -146,6 +146,14 @@ func (cmd EditPolicy) traitsOfFields() Traits {
 }
 
 func (cmd EditScanPolicy) traitsOfFields() Traits { return cmd.Edit.traitsOfFields() }
+
+func (cmd EditPolicies) traitsOfFields() Traits {
+	traits := ordinary
+	for _, edit := range cmd.Edits {
+		traits |= edit.traitsOfFields()
+	}
+	return traits
+}
 
 func (cmd PutDocument) traitsOfFields() Traits {
 	isNew := cmd.Expected == 0 && !cmd.Overwrite

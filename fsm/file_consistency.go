@@ -634,7 +634,7 @@ func (c *checker) policies() error {
 
 		var used, mirrored int64
 		for _, rec := range c.repos {
-			if !slices.Contains(PatternsOf(rec.Name), policy.Pattern) {
+			if !policy.Matches(rec.Name) {
 				continue
 			}
 

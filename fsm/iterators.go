@@ -39,6 +39,14 @@ func (s *State) RepositoryNamed(name string) iter.Seq2[oci.Repo, error] {
 	})
 }
 
+// RepositoriesOf is like AllRepositories, but yields the repositories that a policy pattern covers.
+func (s *State) RepositoriesOf(policyPattern string) iter.Seq2[oci.Repo, error] {
+	if prefix, isWildcard := strings.CutSuffix(policyPattern, "**"); isWildcard {
+		return s.AllRepositories(prefix, "")
+	}
+	return s.RepositoryNamed(policyPattern)
+}
+
 // AllTags iterates over the tags of a repository in byte order, starting after the given tag, or at the first tag if
 // after is empty. It yields ErrNameUnknown if the repository doesn't exist.
 func (s *State) AllTags(repo oci.Repo, after string) iter.Seq2[oci.Tag, error] {

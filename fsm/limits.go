@@ -36,3 +36,6 @@ const (
 	maxRestrictedMoves = 20_000
 	maxRestrictedParts = 2000
 )
+
+// MaxPolicyEdits limits how many policies one command changes, because all other commands wait for it.
+const MaxPolicyEdits = 5000

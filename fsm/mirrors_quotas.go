@@ -76,6 +76,10 @@ func (q quotas) addMirroredUsage(policyKey, upstream string, delta int64) {
 // deletePolicy removes a policy together with its counters.
 func (c *change) deletePolicy(policyKey string) {
 	c.del(tablePolicies, []byte(policyKey))
+	c.deleteMirroredUsage(policyKey)
+}
+
+func (c *change) deleteMirroredUsage(policyKey string) {
 	for _, upstream := range keysBelow[string](c.tx, tableMeta, mirroredUsagePrefix(policyKey), math.MaxInt) {
 		c.del(tableMeta, mirroredUsageKey(policyKey, upstream))
 	}

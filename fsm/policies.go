@@ -8,17 +8,15 @@ import (
 	"slices"
 	"strings"
 
-	bolt "go.etcd.io/bbolt"
-
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
 
-// Policy holds the rules for the repositories that match a pattern. A rule whose field has the zero value isn't set,
-// and is inherited from policies with less specific patterns.
+// Policy holds the rules for the repositories that match a pattern. A rule whose field has the zero value isn't set.
+// policies_layers.go explains how the rules of several policies combine.
 //
-// The four Keep fields form a retention rule for all tags, and Retention holds rules for some tags. These rules are
-// inherited as a group. A tag is deleted if at least one rule selects it, and no rule keeps it.
+// The four Keep fields form a retention rule for all tags, and Retention holds rules for some tags. A tag is deleted if
+// at least one rule selects it, and no rule keeps it.
 type Policy struct {
 	// Pattern is a repository name, PREFIX/** or **.
 	Pattern string
@@ -26,8 +24,7 @@ type Policy struct {
 	Undo uint32
 	// Immutable holds patterns, such as v*, for the tags that can't be pointed at a different image.
 	Immutable pattern.TagList
-	// Quota limits the total size of all matching repositories, in bytes. Unlike other rules, a quota is never overridden:
-	// the quotas of all matching policies apply.
+	// Quota limits the total size of all matching repositories, in bytes.
 	Quota int64
 
 	// KeepLast is how many of the most recently pushed images keep their tags.
@@ -42,9 +39,8 @@ type Policy struct {
 	// SparseIndexes allows an index to be pushed even if some of the manifests that it lists aren't in the repository.
 	SparseIndexes bool
 
-	// Signers lists who must have signed an image. Until all of them have signed, only callers with the push permission
-	// can pull the image. Package images enforces this rule and SignedTags, because the state can't read the blobs that
-	// hold signatures.
+	// Signers lists who must have signed an image. Package images enforces this rule and SignedTags, because the state
+	// can't read the blobs that hold signatures.
 	Signers []string
 	// SignedTags holds patterns for the tags that may only point at images that all Signers have signed.
 	SignedTags pattern.TagList
@@ -56,6 +52,10 @@ type Policy struct {
 	// after its last pull. It is never shorter than the undo period. Its default is KeepForever.
 	KeepUntagged uint32 `level:"5"`
 
+	// Except holds the patterns of the repositories to which the policy doesn't apply at all. Each has the same form as
+	// Pattern, and is more specific.
+	Except []string `level:"6"`
+
 	// The remaining fields are newer than the encoding of this struct, so PutPolicy and its result don't carry them.
 	// EditPolicy changes them, and policyExtension stores them.
 
@@ -65,6 +65,10 @@ type Policy struct {
 	Retention []RetentionRule `msgpack:"-"`
 	// Scan is newer still. EditScanPolicy changes it, and it is stored after the policyExtension.
 	Scan ScanPolicy `msgpack:"-"`
+
+	// Spared is set only in effective rules. It holds what remains of the retention rules that a more specific policy has
+	// replaced: each spares the tags that match both its Tags and its KeepTags, and deletes nothing.
+	Spared []RetentionRule `msgpack:"-"`
 }
 
 // These are the special values of Policy.KeepUntagged.
@@ -100,18 +104,12 @@ type PolicyUse struct {
 	Used int64
 }
 
-// maxPolicyPatterns limits the length of each list in a policy.
-const maxPolicyPatterns = 100
+// MaxPolicyPatterns limits the length of each list in a policy.
+const MaxPolicyPatterns = 100
 
 // Check returns ErrPolicyInvalid if the policy's pattern or one of its rules is invalid.
 func (p Policy) Check() error {
-	if p.Pattern != "**" {
-		if _, err := oci.ParseRepo(strings.TrimSuffix(p.Pattern, "/**")); err != nil {
-			return ErrPolicyInvalid
-		}
-	}
-
-	if !p.Namespace.Contains(p.Pattern) {
+	if !isPolicyPattern(p.Pattern) || !p.Namespace.Contains(p.Pattern) || !p.hasValidExceptions() {
 		return ErrPolicyInvalid
 	}
 
@@ -128,7 +126,7 @@ func (p Policy) Check() error {
 
 	for _, list := range lists {
 		globs := list.Globs()
-		if len(globs) > maxPolicyPatterns {
+		if len(globs) > MaxPolicyPatterns {
 			return ErrPolicyInvalid
 		}
 
@@ -190,6 +188,7 @@ func (p *Policy) Fields() map[string]any {
 		"sparse-indexes": &p.SparseIndexes,
 		"signers":        &p.Signers,
 		"signed-tags":    &p.SignedTags,
+		"except":         &p.Except,
 	}
 
 	maps.Copy(fields, p.Scan.fields())
@@ -205,8 +204,9 @@ func isSet(field any) bool {
 	return !value.IsZero()
 }
 
-// isEmpty reports whether the policy sets no rules at all.
-func (p Policy) isEmpty() bool {
+// IsEmpty reports whether the policy sets no rules at all. Exceptions alone are no rule.
+func (p Policy) IsEmpty() bool {
+	p.Except = nil
 	fields := slices.Collect(maps.Values(p.Fields()))
 	return len(p.Retention) == 0 && !slices.ContainsFunc(fields, isSet)
 }
@@ -234,66 +234,6 @@ func (p *Policy) unset(name string) bool {
 		p.Scan.Gate = ScanGate{} // The gate's other rules mean nothing without its tags.
 	}
 	return true
-}
-
-// PatternsOf lists all policy patterns that match a repository, most specific first. For a/b, these are a/b, a/** and
-// **.
-func PatternsOf(name oci.Repo) []string {
-	patterns := []string{string(name)}
-
-	parent := string(name)
-	for {
-		slash := strings.LastIndexByte(parent, '/')
-		if slash < 0 {
-			return append(patterns, "**")
-		}
-
-		parent = parent[:slash]
-		patterns = append(patterns, parent+"/**")
-	}
-}
-
-// matches reports whether the policy applies to a repository. It runs for every upload, so it avoids allocations.
-func (p Policy) matches(name oci.Repo) bool {
-	if namePrefix, isWildcard := strings.CutSuffix(p.Pattern, "**"); isWildcard {
-		return strings.HasPrefix(string(name), namePrefix)
-	}
-
-	return string(name) == p.Pattern
-}
-
-// policiesOf returns the matching policies while a command is applied. A damaged record halts the node, which would
-// otherwise ignore that policy and diverge from the other nodes.
-func (w *writer) policiesOf(name oci.Repo) []PolicyUse {
-	policies, err := policiesOf(w.tx, name)
-	w.noteError(err)
-	return policies
-}
-
-// policyOf returns the effective rules for a repository, merged from all matching policies. Pattern and Quota aren't
-// set.
-func policyOf(tx *bolt.Tx, name oci.Repo) (Policy, error) {
-	policies, err := policiesOf(tx, name)
-	return merge(policies), err
-}
-
-// policyOf returns the effective rules for a repository, and caches them for the current command. A command may need
-// the rules for each of thousands of tags, and a name can match more than a hundred patterns.
-func (c *change) policyOf(name oci.Repo) Policy {
-	if c.rules.index != c.index || c.rules.repo != name {
-		matching := c.policiesOf(name)
-		c.rules = cachedRules{index: c.index, repo: name, policy: merge(matching), matching: matching}
-	}
-
-	return c.rules.policy
-}
-
-// cachedRules holds the effective rules for one repository. They are only valid for the command at the given log index.
-type cachedRules struct {
-	index    uint64
-	repo     oci.Repo
-	policy   Policy
-	matching []PolicyUse
 }
 
 // IsImmutable reports whether the policy forbids pointing a tag at a different image. Tags that are named after a
@@ -328,53 +268,5 @@ func (cmd PutPolicy) update(policy Policy) (Policy, error) {
 	return policy.with(cmd.Policy), nil
 }
 
-// Policies returns all policies, sorted by pattern and namespace. It fails only if the state can't be read.
-func (s *State) Policies() ([]PolicyUse, error) {
-	return s.query(allPolicies)
-}
-
-// MatchingPolicies returns the policies that match a repository, or all repositories of a policy pattern, most specific
-// first. Unlike PoliciesOf, it includes overridden rules. It fails only if the state can't be read.
-func (s *State) MatchingPolicies(name string) ([]PolicyUse, error) {
-	return s.query(func(tx *bolt.Tx) ([]PolicyUse, error) { return policiesOf(tx, oci.Repo(name)) })
-}
-
-// PoliciesOf returns the policies that match a repository, most specific first, and the effective rules that result
-// from them. Overridden rules are cleared in the returned policies. PoliciesOf fails only if the state can't be read.
-func (s *State) PoliciesOf(r oci.Repo) (applied []PolicyUse, rules Policy, err error) {
-	return s.PoliciesWith(Policy{}, string(r))
-}
-
-// PoliciesWith previews a policy change: it returns what PoliciesOf would return if draft replaced the stored policy
-// with the same key. The name can be a repository or a policy pattern. PoliciesWith fails only if the state can't
-// be read.
-func (s *State) PoliciesWith(draft Policy, name string) (applied []PolicyUse, rules Policy, err error) {
-	applied, err = s.query(func(tx *bolt.Tx) ([]PolicyUse, error) {
-		return policiesWith(tx, draft, name)
-	})
-	if err != nil {
-		return nil, Policy{}, err
-	}
-
-	rules = merge(applied)
-	return applied, rules, nil
-}
-
-func policiesWith(tx *bolt.Tx, draft Policy, name string) ([]PolicyUse, error) {
-	matching, err := policiesOf(tx, oci.Repo(name))
-	if err != nil || draft.Pattern == "" || !draft.matches(oci.Repo(name)) {
-		return matching, err
-	}
-
-	patterns := PatternsOf(oci.Repo(name))
-	i, isStored := slices.BinarySearchFunc(matching, draft, func(stored PolicyUse, draft Policy) int {
-		bySpecificity := slices.Index(patterns, stored.Pattern) - slices.Index(patterns, draft.Pattern)
-		return cmp.Or(bySpecificity, cmp.Compare(stored.Namespace, draft.Namespace))
-	})
-	if !isStored {
-		matching = slices.Insert(matching, i, PolicyUse{})
-	}
-	matching[i].Policy = draft
-
-	return slices.DeleteFunc(matching, PolicyUse.isEmpty), nil
-}
+// IsChange reports whether the policy's rules differ.
+func (r PolicyResult) IsChange() bool { return !reflect.DeepEqual(r.Was, r.Now) }

@@ -50,17 +50,24 @@ func (cmd EditPolicy) Command() Command {
 	return EditScanPolicy{Edit: cmd, Scan: scan}
 }
 
-// Level returns 5 if the command unsets the keep-untagged rule, and 4 if a list of tag patterns has exclusions. Older
-// nodes would refuse those. See LevelOf.
+// Level returns 6 if the command unsets the exceptions, 5 if it unsets the keep-untagged rule, and 4 if a list of tag
+// patterns has exclusions. Older nodes would refuse those. See LevelOf.
 func (cmd EditPolicy) Level() int {
-	unsetsRule := func(edit RetentionEdit) bool { return slices.Contains(edit.Unset, "keep-untagged") }
-	if slices.Contains(cmd.Put.Unset, "keep-untagged") || slices.ContainsFunc(cmd.Retention, unsetsRule) {
+	switch {
+	case cmd.unsets("except"):
+		return levelLeases
+	case cmd.unsets("keep-untagged"):
 		return levelUntagged
-	}
-	if cmd.Requested().TagSelectors().HasExclusions() {
+	case cmd.Requested().TagSelectors().HasExclusions():
 		return levelLogins
 	}
 	return levelNamespaces
+}
+
+// unsets reports whether the command unsets a rule in the policy, or in one of its retention rules.
+func (cmd EditPolicy) unsets(rule string) bool {
+	unsetsRule := func(edit RetentionEdit) bool { return slices.Contains(edit.Unset, rule) }
+	return slices.Contains(cmd.Put.Unset, rule) || slices.ContainsFunc(cmd.Retention, unsetsRule)
 }
 
 // Requested returns the policy that consists of just the rules that the command sets.
@@ -83,37 +90,92 @@ func (cmd EditPolicy) apply(c *change) (Result, error) {
 }
 
 func (c *change) editPolicy(cmd EditPolicy) (Result, error) {
-	rec, err := readPolicy(c.tx, cmd.Requested())
-	c.noteError(err)
-
-	result, err := cmd.result(c.tx)
+	results, err := c.editPolicies([]EditPolicy{cmd})
 	if err != nil {
 		return nil, err
 	}
+	return results[0], nil
+}
 
-	if !result.Was.Scan.isEmpty() || !result.Now.Scan.isEmpty() {
+// editPolicies makes all the edits or none of them. Each must concern another policy.
+func (c *change) editPolicies(edits []EditPolicy) ([]PolicyResult, error) {
+	records := make([]PolicyUse, len(edits))
+	results := make([]PolicyResult, len(edits))
+
+	for i, edit := range edits {
+		var err error
+		records[i], err = readPolicy(c.tx, edit.Requested())
+		c.noteError(err)
+
+		results[i], err = edit.result(c.tx)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	if err := checkPolicyCount(c.tx, edits, results); err != nil {
+		return nil, err
+	}
+
+	for i, result := range results {
+		c.replacePolicy(records[i], result.Now)
+	}
+	return results, nil
+}
+
+// replacePolicy gives a stored policy new rules, or removes it if there are none.
+func (c *change) replacePolicy(rec PolicyUse, now Policy) {
+	if !rec.Scan.isEmpty() || !now.Scan.isEmpty() {
 		c.putNumber(keyScanRules, c.index)
 	}
 
-	if result.Now.isEmpty() {
+	if now.IsEmpty() {
 		c.deletePolicy(rec.Key())
-		return result, nil
+		return
 	}
 
-	if result.Was.isEmpty() {
-		rec.Used = c.recountUsage(rec.Policy)
+	if rec.IsEmpty() {
+		rec.Used = c.recountUsage(now)
+	} else if !slices.Equal(rec.Except, now.Except) {
+		c.deleteMirroredUsage(rec.Key())
+		rec.Used = c.recountUsage(now)
 	}
-	rec.Policy = result.Now
+
+	rec.Policy = now
 	rec.Generation = c.index
 	c.putPolicy(rec)
 	c.quotas.hasPolicies = true
-
-	return result, nil
 }
 
 // TryPolicy is a dry run of an EditPolicy. It returns the policy before and after the change, or the command's error.
+// The number of policies is left to CheckPolicyCount.
 func (s *State) TryPolicy(cmd EditPolicy) (PolicyResult, error) {
 	return s.query(cmd.result)
+}
+
+// CheckPolicyCount returns ErrPolicyLimit if a namespace would have too many policies after some edits, given the
+// result of TryPolicy for each of them.
+func (s *State) CheckPolicyCount(edits []EditPolicy, results []PolicyResult) error {
+	return s.applier.view(func(tx *bolt.Tx) error { return checkPolicyCount(tx, edits, results) })
+}
+
+func checkPolicyCount(tx *bolt.Tx, edits []EditPolicy, results []PolicyResult) error {
+	growth := make(map[pattern.Namespace]int)
+	for i, edit := range edits {
+		if results[i].Was.IsEmpty() {
+			growth[edit.CountWithin]++
+		}
+		if results[i].Now.IsEmpty() {
+			growth[edit.CountWithin]--
+		}
+	}
+
+	for namespace, added := range growth {
+		if namespace != "" && added > 0 && countPolicies(tx, namespace)+added > MaxNamespacePolicies {
+			return ErrPolicyLimit
+		}
+	}
+	return nil
 }
 
 // result computes the policy that the command would produce, without storing it.
@@ -124,7 +186,7 @@ func (cmd EditPolicy) result(tx *bolt.Tx) (PolicyResult, error) {
 	}
 
 	if cmd.Remove {
-		if stored.isEmpty() {
+		if stored.IsEmpty() {
 			return PolicyResult{}, ErrPolicyUnknown
 		}
 		return PolicyResult{Was: stored.Policy, Now: stored.withoutRules()}, nil
@@ -146,25 +208,22 @@ func (cmd EditPolicy) result(tx *bolt.Tx) (PolicyResult, error) {
 		}
 	}
 
-	result := PolicyResult{Was: stored.Policy, Now: updated}
-	return result, cmd.checkLimits(tx, result)
+	return PolicyResult{Was: stored.Policy, Now: updated}, cmd.checkSize(updated)
 }
 
-func (cmd EditPolicy) checkLimits(tx *bolt.Tx, change PolicyResult) error {
-	if len(change.Now.Retention) > maxRetentionRules {
+func (cmd EditPolicy) checkSize(policy Policy) error {
+	if len(policy.Retention) > maxRetentionRules {
 		return ErrPolicyLimit
 	}
-	if cmd.CountWithin == "" || change.Now.isEmpty() {
+	if cmd.CountWithin == "" || policy.IsEmpty() {
 		return nil
 	}
 
-	data, err := encodePolicy(PolicyUse{Policy: change.Now})
+	data, err := encodePolicy(PolicyUse{Policy: policy})
 	if err != nil {
 		return err
 	}
-
-	isOneTooMany := change.Was.isEmpty() && countPolicies(tx, cmd.CountWithin) >= MaxNamespacePolicies
-	if isOneTooMany || len(data) > maxNamespacePolicyBytes {
+	if len(data) > maxNamespacePolicyBytes {
 		return ErrPolicyLimit
 	}
 	return nil

@@ -7,13 +7,17 @@ import (
 	"pier/internal/pattern"
 )
 
-// The administrators' policies form one layer, and the policies of each namespace form another. Within a layer, each
-// rule comes from the longest pattern that sets it. Between layers, the stricter rule wins, so nothing that an owner
-// stores can loosen a rule of the administrators or of an enclosing namespace.
+// Protections add up: the immutable tags, signers, signed tags, gates, keep-tags and quotas of all matching policies
+// apply, so that a new policy never weakens an existing one.
+//
+// For the other rules, the administrators' policies form one layer, and the policies of each namespace form another.
+// Within a layer, each rule comes from the longest pattern that sets it. Between layers, the stricter rule wins, so
+// nothing that an owner stores can loosen a rule of the administrators or of an enclosing namespace. Retention rules
+// protect nothing apart from their keep-tags, so all of them come from the longest pattern, regardless of its layer.
 
-// merge combines policies, which must be sorted most specific first, into the effective rules. It also modifies the
-// slice by clearing each rule that another policy overrides, so that the slice shows where each effective rule comes
-// from. Quotas can't be merged, because each covers a different set of repositories. For gates, see ScanGatesOf.
+// merge combines the result of policiesToMerge into the effective rules. It also modifies the slice by clearing each
+// rule that another policy overrides, so that the slice shows where each effective rule comes from. Quotas and gates
+// can't be merged, because each is checked by itself.
 func merge(policies []PolicyUse) Policy {
 	var effective Policy
 	for i := range policies {
@@ -27,9 +31,13 @@ func merge(policies []PolicyUse) Policy {
 		effective.SignedTags = effective.SignedTags.Union(policy.SignedTags)
 		effective.SparseIndexes = effective.SparseIndexes || policy.SparseIndexes
 
-		if effective.HasRetention() {
+		switch {
+		case isRetentionReplaced(policies, i):
+			policy.reduceToKeepTags()
+			effective.Spared = append(effective.Spared, policy.RetentionRules()...)
+		case effective.HasRetention():
 			effective.Retention = slices.Concat(effective.Retention, policy.RetentionRules())
-		} else {
+		default:
 			effective.setRuleForAllTags(policy.ruleForAllTags())
 			effective.Retention = policy.Retention
 		}
@@ -41,14 +49,15 @@ func merge(policies []PolicyUse) Policy {
 	return effective
 }
 
-// clearOverridden clears the rules of p that are overridden by a policy whose pattern is at least as specific.
-func (p *Policy) clearOverridden(specific *Policy) {
-	// Retention protects nothing, so the longest pattern wins regardless of its layer.
-	if specific.HasRetention() && specific.Pattern != p.Pattern {
-		p.setRuleForAllTags(RetentionRule{})
-		p.Retention = nil
-	}
+// isRetentionReplaced reports whether a policy with a longer pattern than that of policies[i] has retention rules.
+func isRetentionReplaced(policies []PolicyUse, i int) bool {
+	return slices.ContainsFunc(policies[:i], func(specific PolicyUse) bool {
+		return specific.HasRetention() && specific.Pattern != policies[i].Pattern
+	})
+}
 
+// clearOverridden clears the rules of p that a policy with a longer pattern overrides within their layer.
+func (p *Policy) clearOverridden(specific *Policy) {
 	if specific.Namespace != p.Namespace {
 		return
 	}
@@ -59,27 +68,36 @@ func (p *Policy) clearOverridden(specific *Policy) {
 	if specific.KeepUntagged != 0 {
 		p.KeepUntagged = 0
 	}
-	if len(specific.Immutable) > 0 {
-		p.Immutable = nil
-	}
 	if specific.SparseIndexes {
 		p.SparseIndexes = false
-	}
-	if len(specific.Signers) > 0 {
-		p.Signers = nil
-	}
-	if len(specific.SignedTags) > 0 {
-		p.SignedTags = nil
-	}
-	if len(specific.Scan.Gate.Tags) > 0 {
-		p.Scan.Gate = ScanGate{}
 	}
 	if specific.Scan.MaxAge != 0 {
 		p.Scan.MaxAge = 0
 	}
 }
 
-// mergeScanAge is like mergeUndo, but the shortest maximum age of a scan wins.
+// setGateAges gives each gate the maximum age of the scans that it accepts. No further policy can raise that age. A
+// gate keeps the age of its own policy, unless a policy without a gate shortens it for some of the repositories. If its
+// policy has none, the gate gets the shortest age that any policy sets, and at most the default.
+func setGateAges(policies []PolicyUse) {
+	for i := range policies {
+		own := &policies[i].Scan
+		if !own.hasGate() {
+			continue
+		}
+
+		own.Gate.MaxAge = cmp.Or(own.MaxAge, DefaultMaxScanAge)
+		for _, other := range policies {
+			shortensGates := !other.Scan.hasGate() && PatternCovers(policies[i].Pattern, other.Pattern)
+			if other.Scan.MaxAge != 0 && (own.MaxAge == 0 || shortensGates) {
+				own.Gate.MaxAge = min(own.Gate.MaxAge, other.Scan.MaxAge)
+			}
+		}
+	}
+}
+
+// mergeScanAge is like mergeUndo, but the shortest maximum age of a scan wins. That age decides which images are called
+// clean. A policy whose gate has another age is left with the gate's.
 func mergeScanAge(policies []PolicyUse) uint32 {
 	var ofAdministrators, shortest uint32
 	for _, policy := range policies {
@@ -95,8 +113,11 @@ func mergeScanAge(policies []PolicyUse) uint32 {
 	}
 
 	for i := range policies {
-		if policies[i].Scan.MaxAge != shortest {
-			policies[i].Scan.MaxAge = 0
+		scan := &policies[i].Scan
+		if scan.hasGate() && scan.Gate.MaxAge != cmp.Or(shortest, DefaultMaxScanAge) {
+			scan.MaxAge = scan.Gate.MaxAge
+		} else if scan.MaxAge != shortest {
+			scan.MaxAge = 0
 		}
 	}
 	return shortest
@@ -159,8 +180,7 @@ func union(a, b []string) []string {
 // Safeguards returns the rules that some layers impose, given the result of State.MatchingPolicies. In the result, Undo
 // and Scan.MaxAge are always set, KeepUntagged is 0 unless a layer sets it, and Quota is the smallest quota.
 func Safeguards(matching []PolicyUse, inLayer func(pattern.Namespace) bool) Policy {
-	isOutside := func(policy PolicyUse) bool { return !inLayer(policy.Namespace) }
-	policies := slices.DeleteFunc(slices.Clone(matching), isOutside)
+	policies := policiesOfLayers(matching, inLayer)
 
 	rules := merge(policies)
 	rules.Undo = cmp.Or(rules.Undo, defaultUndo)
@@ -172,4 +192,16 @@ func Safeguards(matching []PolicyUse, inLayer func(pattern.Namespace) bool) Poli
 		}
 	}
 	return rules
+}
+
+// GatesOfLayers returns the gates that some layers impose, with the ages that those layers alone give them.
+func GatesOfLayers(matching []PolicyUse, inLayer func(pattern.Namespace) bool) []ScanGate {
+	policies := policiesOfLayers(matching, inLayer)
+	setGateAges(policies)
+	return ScanGatesOf(policies)
+}
+
+func policiesOfLayers(matching []PolicyUse, inLayer func(pattern.Namespace) bool) []PolicyUse {
+	isOutside := func(policy PolicyUse) bool { return !inLayer(policy.Namespace) }
+	return slices.DeleteFunc(slices.Clone(matching), isOutside)
 }

@@ -147,7 +147,7 @@ func (s *State) CheckQuota(name oci.Repo, scanning bool, uploading func(matches 
 			if scanning {
 				policy.Used -= policy.scanAllowance(tx)
 			}
-			if policy.Quota > 0 && !policy.fitsPush(tx, uploading(policy.matches)+EntrySize) {
+			if policy.Quota > 0 && !policy.fitsPush(tx, uploading(policy.Matches)+EntrySize) {
 				return ErrQuota
 			}
 		}
@@ -194,7 +194,7 @@ func (c *change) checkRenameQuota(repo repoID, newName oci.Repo) error {
 	startsToCount := newName != rec.Name && hasSeparateMirrorQuotas(c.tx) && hasUpstream(c.tx, rec.Upstream)
 
 	for _, policy := range c.policiesOf(newName) {
-		addsUsage := startsToCount || !policy.matches(rec.Name)
+		addsUsage := startsToCount || !policy.Matches(rec.Name)
 		if addsUsage && !policy.fitsPush(c.tx, rec.used()) {
 			return ErrQuota
 		}
@@ -203,18 +203,17 @@ func (c *change) checkRenameQuota(repo repoID, newName oci.Repo) error {
 	return nil
 }
 
-// recountUsage returns the quota usage of all repositories that match a policy pattern, including deleted repositories.
+// recountUsage returns the quota usage of all repositories to which a policy applies, including deleted repositories.
 // It also creates the policy's counters of mirrored usage, which must not exist yet.
 func (c *change) recountUsage(policy Policy) int64 {
-	namePrefix, isWildcard := strings.CutSuffix(policy.Pattern, "**")
-	keyPrefix := []byte(namePrefix)
+	keyPrefix := []byte(strings.TrimSuffix(policy.Pattern, "**"))
 
 	var total int64
 	for _, table := range [][]byte{tableNames, tableDeleted} {
 		cursor := c.tx.Bucket(table).Cursor()
 		for k, v := cursor.Seek(keyPrefix); k != nil && bytes.HasPrefix(k, keyPrefix); k, v = cursor.Next() {
 			name, _, isDeleted := strings.Cut(string(k), separator)
-			if !isWildcard && name != policy.Pattern {
+			if !policy.Matches(oci.Repo(name)) {
 				continue
 			}
 

@@ -100,9 +100,24 @@ func countPolicies(tx *bolt.Tx, namespace pattern.Namespace) int {
 	return count
 }
 
-// policiesOf returns the policies that match a repository, or all repositories of a policy pattern, most specific
-// first. It fails if a record is damaged.
+// policiesOf returns the unchanged records of the policies that apply to a repository, most specific first. It fails if
+// a record is damaged.
 func policiesOf(tx *bolt.Tx, name oci.Repo) ([]PolicyUse, error) {
+	policies, err := policiesAt(tx, name)
+	return slices.DeleteFunc(policies, func(policy PolicyUse) bool { return !policy.Matches(name) }), err
+}
+
+// policiesOf returns those records while a command is applied. A damaged record halts the node, which would otherwise
+// ignore that policy and diverge from the other nodes.
+func (w *writer) policiesOf(name oci.Repo) []PolicyUse {
+	policies, err := policiesOf(w.tx, name)
+	w.noteError(err)
+	return policies
+}
+
+// policiesAt is like policiesOf, but includes the policies that make an exception for the name, which can also be a
+// policy pattern.
+func policiesAt(tx *bolt.Tx, name oci.Repo) ([]PolicyUse, error) {
 	if !hasPrefix(tx, tablePolicies, nil) {
 		return nil, nil
 	}

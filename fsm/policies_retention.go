@@ -64,3 +64,16 @@ func (p Policy) RetentionRules() []RetentionRule {
 	}
 	return p.Retention
 }
+
+// reduceToKeepTags removes everything from the policy's retention rules that isn't needed to keep tags by name.
+func (p *Policy) reduceToKeepTags() {
+	p.setRuleForAllTags(RetentionRule{KeepTags: p.KeepTags})
+
+	var reduced []RetentionRule
+	for _, rule := range p.Retention {
+		if len(rule.KeepTags) > 0 {
+			reduced = append(reduced, RetentionRule{Tags: rule.Tags, KeepTags: rule.KeepTags, KeepAliases: rule.KeepAliases})
+		}
+	}
+	p.Retention = reduced
+}

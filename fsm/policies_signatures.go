@@ -19,7 +19,7 @@ type SignerRule struct {
 	Imposed []string
 }
 
-// SignerRuleOf extracts the signature requirements from the list of policies that State.PoliciesOf returns.
+// SignerRuleOf extracts the required signatures from the result of State.PoliciesOf or State.MatchingPolicies.
 func SignerRuleOf(applied []PolicyUse) SignerRule {
 	var rule SignerRule
 	var patterns []string
@@ -42,19 +42,8 @@ func SignerRuleOf(applied []PolicyUse) SignerRule {
 // SignerRule returns the signature requirements for a repository. It fails only if the state can't be read.
 func (s *State) SignerRule(name oci.Repo) (SignerRule, error) {
 	return s.query(func(tx *bolt.Tx) (SignerRule, error) {
-		// This query runs for every pull, so return early if the registry has no policies at all.
-		if !hasPrefix(tx, tablePolicies, nil) {
-			return SignerRule{}, nil
-		}
-
-		applied, err := policiesWith(tx, Policy{}, string(name))
-		if err != nil {
-			return SignerRule{}, err
-		}
-
-		// Merging clears the rules in the list that a more specific policy overrides.
-		merge(applied)
-		return SignerRuleOf(applied), nil
+		policies, err := policiesToMerge(tx, Draft{}, name)
+		return SignerRuleOf(policies), err
 	})
 }
 

@@ -144,9 +144,10 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 		}
 	}
 
-	full := fullPolicy("a")
+	full := fullPolicy("a/**")
+	full.Except = []string{"a/b"}
 	put(PutPolicy{Policy: full}, full)
-	put(PutPolicy{Policy: Policy{Pattern: "a", Immutable: pattern.TagList{}, KeepTags: pattern.TagList{}}}, full)
+	put(PutPolicy{Policy: Policy{Pattern: "a/**", Immutable: pattern.TagList{}, KeepTags: pattern.TagList{}}}, full)
 
 	var names []string
 	for field := range reflect.TypeFor[Policy]().Fields() {
@@ -158,7 +159,7 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 		name := strings.ToLower(regexp.MustCompile(`\B[A-Z]`).ReplaceAllString(field.Name, "-$0"))
 		names = append(names, name)
 
-		only, without := Policy{Pattern: "a"}, full
+		only, without := Policy{Pattern: "a/**"}, full
 		rule := reflect.ValueOf(&without).Elem().FieldByIndex(field.Index)
 		if rule.IsZero() {
 			t.Fatalf("fullPolicy leaves the field %s empty, want every rule set", field.Name)
@@ -166,7 +167,7 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 		reflect.ValueOf(&only).Elem().FieldByIndex(field.Index).Set(rule)
 		rule.SetZero()
 
-		put(PutPolicy{Policy: Policy{Pattern: "a"}, Unset: []string{name}}, without)
+		put(PutPolicy{Policy: Policy{Pattern: "a/**"}, Unset: []string{name}}, without)
 		put(PutPolicy{Policy: only}, full)
 	}
 
@@ -175,7 +176,7 @@ func TestPutPolicyChangesOnlyWhatItNames(t *testing.T) {
 		t.Errorf("unsetting an unknown rule = %v, want ErrPolicyInvalid", err)
 	}
 
-	must(t, s, EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a"}, Unset: names}})
+	must(t, s, EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a/**"}, Unset: names}})
 	if all, err := s.Policies(); err != nil || len(all) > 0 {
 		t.Errorf("policies after unsetting every rule = %+v, %v; want none", all, err)
 	}
@@ -189,7 +190,8 @@ func TestPoliciesOfExplainsTheRules(t *testing.T) {
 
 	applied, rules, err := s.PoliciesOf("team/a")
 	want := Policy{Undo: 7, KeepUntagged: 5, Immutable: pattern.NewTagList("v*"), KeepVersions: 9, SparseIndexes: true}
-	want.Signers, want.SignedTags = []string{"a"}, pattern.NewTagList("s*")
+	want.Signers, want.SignedTags = []string{"a", "release"}, pattern.NewTagList("s*")
+	want.Spared = []RetentionRule{{Tags: allTags, KeepTags: pattern.NewTagList("r*")}}
 	if d := diff.Of(want, rules); err != nil || d != "" {
 		t.Errorf("PoliciesOf failed (%v), or the effective rules differ %s", err, d)
 	}
@@ -197,7 +199,8 @@ func TestPoliciesOfExplainsTheRules(t *testing.T) {
 	for i, want := range []Policy{
 		{Pattern: "team/a", Undo: 7, Signers: []string{"a"}}, {Pattern: "team/**", Quota: 1 << 20, KeepVersions: 9},
 		{Pattern: "**", Immutable: pattern.NewTagList("v*"), Quota: 1 << 30, SparseIndexes: true,
-			KeepUntagged: 5, SignedTags: pattern.NewTagList("s*")},
+			KeepUntagged: 5, KeepTags: pattern.NewTagList("r*"), Signers: []string{"release"},
+			SignedTags: pattern.NewTagList("s*")},
 	} {
 		want.Generation = applied[i].Generation
 		if d := diff.Of(want, applied[i].Policy); d != "" {

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"slices"
 	"sync"
 	"time"
 
@@ -26,6 +25,8 @@ type ScanGate struct {
 	// Pattern and Namespace identify the gate's policy. They are set only by ScanGatesOf and State.ScanGates.
 	Pattern   string            `msgpack:"-"`
 	Namespace pattern.Namespace `msgpack:"-"`
+	// MaxAge is the number of hours for which the gate accepts a scan. It is set only for the policies of one name.
+	MaxAge uint32 `msgpack:"-"`
 
 	Tags         pattern.TagList
 	FailOn       string   // the lowest severity that fails
@@ -40,16 +41,21 @@ func (g ScanGate) Protects(tag oci.Tag) bool {
 	return !namesDigest && g.Tags.Match(string(tag))
 }
 
+// Age returns MaxAge as a duration.
+func (g ScanGate) Age() time.Duration { return time.Duration(g.MaxAge) * time.Hour }
+
 // IsZero reports whether the gate has no settings at all.
 func (g ScanGate) IsZero() bool {
 	return len(g.Tags) == 0 && g.FailOn == "" && !g.Fixable && !g.AllowUnknown && len(g.Trusted) == 0
 }
 
-// ScanPolicy holds a policy's rules about scans. The gate is inherited as a whole.
+// ScanPolicy holds a policy's rules about scans.
 type ScanPolicy struct {
 	Gate   ScanGate
 	MaxAge uint32 // in hours
 }
+
+func (p ScanPolicy) hasGate() bool { return len(p.Gate.Tags) > 0 }
 
 func (p ScanPolicy) isEmpty() bool { return p.Gate.IsZero() && p.MaxAge == 0 }
 
@@ -72,24 +78,21 @@ type EditScanPolicy struct {
 }
 
 // Level returns the command level that every node must support before this command can be used. See LevelOf.
-func (cmd EditScanPolicy) Level() int {
+func (cmd EditScanPolicy) Level() int { return max(levelAccounting, cmd.whole().Level()) }
+
+func (cmd EditScanPolicy) apply(c *change) (Result, error) { return cmd.whole().apply(c) }
+
+// whole returns the edit with its rules about scans, which its own encoding leaves out.
+func (cmd EditScanPolicy) whole() EditPolicy {
 	cmd.Edit.Put.Policy.Scan = cmd.Scan
-	return max(levelAccounting, cmd.Edit.Level())
+	return cmd.Edit
 }
 
-func (cmd EditScanPolicy) apply(c *change) (Result, error) {
-	cmd.Edit.Put.Policy.Scan = cmd.Scan
-	return cmd.Edit.apply(c)
-}
-
-// ScanGatesOf returns the gate of each layer that has one, given the result of State.MatchingPolicies.
-func ScanGatesOf(matching []PolicyUse) []ScanGate {
-	applied := slices.Clone(matching)
-	merge(applied)
-
+// ScanGatesOf returns the gates in the result of State.MatchingPolicies or State.PoliciesOf.
+func ScanGatesOf(policies []PolicyUse) []ScanGate {
 	var gates []ScanGate
-	for _, policy := range applied {
-		if gate := policy.Scan.Gate; len(gate.Tags) > 0 {
+	for _, policy := range policies {
+		if gate := policy.Scan.Gate; policy.Scan.hasGate() {
 			gate.Pattern = policy.Pattern
 			gate.Namespace = policy.Namespace
 			gates = append(gates, gate)
@@ -105,7 +108,7 @@ func (s *State) ScanGates(repo oci.Repo) ([]ScanGate, error) {
 			return nil, nil
 		}
 
-		matching, err := policiesOf(tx, repo)
+		matching, err := policiesToMerge(tx, Draft{}, repo)
 		return ScanGatesOf(matching), err
 	})
 }

@@ -336,6 +336,9 @@ func (h *fullHistory) changePolicy() {
 		policy.KeepUntagged = one[uint32](h.history, 0, MinKeepUntagged, 40, KeepForever)
 	}
 	put := PutPolicy{Policy: policy, Unset: one(h.history, nil, []string{"quota", "immutable"}, []string{"keep-last"})}
+	if h.level >= 6 && h.oneIn(2) {
+		put.Policy.Except = []string{h.pickWord("a/b", "a/**", "c")}
+	}
 
 	tags := pattern.NewTagList(h.pickWord("t*", "u*"))
 	if h.level >= 4 && h.oneIn(3) {
@@ -359,6 +362,11 @@ func (h *fullHistory) changePolicy() {
 		PutAllowlistEntry{Entry: AllowlistEntry{ID: h.pickWord("CVE-1", "CVE-2"), Pattern: policy.Pattern}},
 	)
 	h.send(put)
+
+	if h.level >= 6 {
+		other := PutPolicy{Policy: Policy{Pattern: h.pickWord("**", "a/**"), Undo: 3}, Unset: []string{"except"}}
+		h.send(NewEditPolicies(EditPolicy{Put: put, Remove: h.oneIn(4)}, EditPolicy{Put: other}))
+	}
 }
 
 func (h *fullHistory) sweep(sweep Sweep) {

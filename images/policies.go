@@ -3,416 +3,178 @@ package images
 import (
 	"cmp"
 	"errors"
-	"fmt"
-	"regexp"
 	"slices"
-	"strings"
-	"time"
-	"unicode/utf8"
 
 	"pier/fsm"
-	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
-	"pier/internal/pattern"
-	"pier/internal/units"
 )
 
-// PolicyPlan is a change of a policy that has been validated, but not yet made.
+// PolicyPlan holds changes of policies that have been validated together, but not yet made.
 type PolicyPlan struct {
-	fsm.PolicyResult
-	// Command makes the change.
-	Command fsm.Command
+	// Changes has an entry for each edit.
+	Changes []PolicyChange
+	// Before and After hold the edited policies with their old and their new rules.
+	Before, After fsm.Draft
+
+	// changed has the position in Changes for the pattern of each policy whose rules change.
+	changed map[string]int
 }
 
-// PlanPolicy validates a change of a policy against the local state, and resolves the names of its signers. It returns
-// a *RequestError if a rule could never take effect, and the errors of fsm.EditPolicy.
+// PolicyChange is the part of a PolicyPlan that concerns one policy.
+type PolicyChange struct {
+	fsm.PolicyResult
+	// Edit makes the change.
+	Edit fsm.EditPolicy
+	// Refusal is a *RequestError if a rule could never take effect, or else an error of fsm.EditPolicy. A refused edit
+	// changes nothing.
+	Refusal error
+}
+
+// Planned names what doesn't exist yet, but will be created before the changes of a plan are made.
+type Planned struct{ Signers, Accounts []string }
+
+// PlanPolicy is PlanPolicies for a single edit, whose refusal it returns as the error.
+func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
+	plan, err := i.PlanPolicies([]fsm.EditPolicy{edit}, Planned{})
+	if err != nil {
+		return PolicyPlan{}, err
+	}
+	return plan, plan.Changes[0].Refusal
+}
+
+// PlanPolicies validates changes of policies with different patterns against the local state, and resolves the names
+// of their signers. It returns fsm.ErrPolicyLimit if a namespace would have too many policies.
 //
 // A concurrent change can get past these checks. That is harmless, because the state applies the stricter rule anyway.
-func (i *Images) PlanPolicy(edit fsm.EditPolicy) (PolicyPlan, error) {
+func (i *Images) PlanPolicies(edits []fsm.EditPolicy, planned Planned) (PolicyPlan, error) {
+	plan := PolicyPlan{changed: make(map[string]int)}
+	var before, after []fsm.Policy
+	results := make([]fsm.PolicyResult, len(edits))
+
+	for n, edit := range edits {
+		change, err := i.planChange(edit, planned)
+		if err == nil {
+			before = append(before, change.Was)
+			after = append(after, change.Now)
+		}
+		if change.IsChange() {
+			plan.changed[change.Now.Pattern] = n
+		}
+
+		change.Refusal = err
+		results[n] = change.PolicyResult
+		plan.Changes = append(plan.Changes, change)
+	}
+	plan.Before = fsm.NewDraft(before...)
+	plan.After = fsm.NewDraft(after...)
+
+	for n, change := range plan.Changes {
+		if change.Refusal == nil {
+			plan.Changes[n].Refusal = i.checkInDraft(change, plan.After)
+		}
+	}
+
+	return plan, i.Catalog.state.CheckPolicyCount(edits, results)
+}
+
+// planChange makes the checks that don't depend on the other changes of a plan.
+func (i *Images) planChange(edit fsm.EditPolicy, planned Planned) (PolicyChange, error) {
 	state := i.Catalog.state
 	requested := edit.Requested()
 
 	if err := CheckPolicyPattern(requested.Pattern); err != nil {
-		return PolicyPlan{}, err
+		return PolicyChange{}, err
 	}
 
 	matching, err := state.MatchingPolicies(requested.Pattern)
 	if err != nil {
-		return PolicyPlan{}, err
+		return PolicyChange{}, err
 	}
-	if err := checkTagPatterns(requested, matching); err != nil {
-		return PolicyPlan{}, err
+	if err := cmp.Or(checkExceptions(requested), checkTagPatterns(requested, matching)); err != nil {
+		return PolicyChange{}, err
 	}
 
-	edit.Put.Policy.Signers, err = i.Signers.Resolve(edit.Namespace, requested.Signers)
+	edit.Put.Policy.Signers, err = i.Signers.Resolve(edit.Namespace, requested.Signers, planned.Signers...)
 	if err != nil {
-		return PolicyPlan{}, err
+		return PolicyChange{}, err
 	}
 
-	change, err := state.TryPolicy(edit)
+	result, err := state.TryPolicy(edit)
 	if errors.Is(err, fsm.ErrPolicyUnknown) {
-		return PolicyPlan{}, explainUnknownPolicy(edit, matching)
+		return PolicyChange{}, explainUnknownPolicy(edit, matching)
 	}
 	if err != nil {
-		return PolicyPlan{}, err
-	}
-
-	if err := checkUnset(edit, change.Was, matching); err != nil {
-		return PolicyPlan{}, err
-	}
-	if err := checkTightens(requested, matching); err != nil {
-		return PolicyPlan{}, err
-	}
-	if err := checkScanGate(change.Now.Scan.Gate); err != nil {
-		return PolicyPlan{}, err
+		return PolicyChange{}, err
 	}
 
 	// A name that is already stored may stay, so that removing an account doesn't block other changes of the policy.
-	if err := i.Scans.CheckTrusted(edit.Namespace, requested.Scan.Gate.Trusted, change.Was.Scan.Gate.Trusted); err != nil {
-		return PolicyPlan{}, err
+	exempt := slices.Concat(result.Was.Scan.Gate.Trusted, planned.Accounts)
+
+	err = cmp.Or(
+		checkUnset(edit, result.Was, matching),
+		checkTightens(requested, matching),
+		checkScanGate(result.Now.Scan.Gate),
+		i.Scans.CheckTrusted(edit.Namespace, requested.Scan.Gate.Trusted, exempt),
+	)
+	if err != nil {
+		return PolicyChange{}, err
 	}
 
 	// A stored policy that is too costly can still be changed, as long as it gets no new patterns.
-	addsPatterns := change.Was.Generation == 0 || len(requested.TagPatterns()) > 0
-	if err := CheckPolicyCost(change.Now); err != nil && addsPatterns {
-		return PolicyPlan{}, refuse(Invalid, "%v", err)
+	addsPatterns := result.Was.Generation == 0 || len(requested.TagPatterns()) > 0
+	if err := CheckPolicyCost(result.Now); err != nil && addsPatterns {
+		return PolicyChange{}, refuse(Invalid, "%v", err)
 	}
 
-	_, rules, err := state.PoliciesWith(change.Now, requested.Pattern)
+	if len(requested.Except) > 0 && result.Now.IsEmpty() {
+		return PolicyChange{}, model.Blamef("except",
+			refuse(Invalid, "the policy of %s has no rule to which an exception could apply; give --except to the policy "+
+				"that has the rule", requested.Pattern),
+			"an exception needs a rule in the same policy")
+	}
+
+	return PolicyChange{PolicyResult: result, Edit: edit}, nil
+}
+
+// checkInDraft makes the checks that depend on all changes of a plan.
+func (i *Images) checkInDraft(change PolicyChange, draft fsm.Draft) error {
+	state := i.Catalog.state
+	requested := change.Edit.Requested()
+
+	_, rules, err := state.PoliciesWith(draft, requested.Pattern)
 	if err != nil {
-		return PolicyPlan{}, err
+		return err
 	}
 	if len(requested.SignedTags) > 0 && len(rules.Signers) == 0 {
-		return PolicyPlan{}, model.Blamef("signers", refuse(Invalid,
+		return model.Blamef("signers", refuse(Invalid,
 			"signed-tags needs a signers rule, in this policy or in a policy with a broader pattern"),
 			"name a signer, here or in a broader policy, to require signed tags")
 	}
 
 	// A dry run must fail too, so that `pier apply` stops before its first change.
-	command := edit.Command()
-	if state.AwaitsFinalization(command) {
-		return PolicyPlan{}, model.ErrNotFinalized
-	}
-
-	return PolicyPlan{PolicyResult: change, Command: command}, nil
-}
-
-// maxTrustedName limits the characters in such an author's name. As a counted repetition in trustedName, the limit
-// would make every start of the binary allocate 10 MB.
-const maxTrustedName = 255
-
-var trustedName = regexp.MustCompile(`^[^\s\pC*,]+$`)
-
-// checkScanGate refuses a gate that is incomplete, or that has a setting without an effect.
-func checkScanGate(gate fsm.ScanGate) error {
-	isMalformed := func(name string) bool {
-		isName := trustedName.MatchString(name) && utf8.RuneCountInString(name) <= maxTrustedName
-		return !isName || name == "upstream:" || strings.HasPrefix(name, fsm.SubjectGroup)
-	}
-
-	switch {
-	case gate.IsZero():
-		return nil
-	case len(gate.Tags) == 0:
-		return model.Blamef("scanned-tags",
-			refuse(Invalid, "fail-on, fixable, allow-unknown and trust need scanned-tags in the same policy"),
-			"name the tags to which the other scan rules apply")
-	case !slices.Contains(fsm.Severities, gate.FailOn):
-		return model.Blamef("fail-on", refuse(Invalid, "scanned-tags needs fail-on with one of these severities: %s",
-			strings.Join(fsm.Severities, ", ")),
-			"choose a severity for the scanned tags")
-	case len(gate.Trusted) > maxTrusted || slices.ContainsFunc(gate.Trusted, isMalformed):
-		return model.Blamef("trust",
-			refuse(Invalid, "trust takes up to %d names, each an account or upstream:NAME", maxTrusted),
-			"want up to %d names, each an account or upstream:NAME", maxTrusted)
+	if state.AwaitsFinalization(change.Edit.Command()) {
+		return model.ErrNotFinalized
 	}
 	return nil
 }
 
-// CheckTrusted returns a *RequestError if one of the names, other than those in except, isn't an account that a gate of
-// the namespace may trust. Upstreams needn't exist, because a gate should be in place before its upstream is added.
-func (s *Scans) CheckTrusted(namespace pattern.Namespace, names, except []string) error {
-	for _, name := range names {
-		if strings.HasPrefix(name, "upstream:") || slices.Contains(except, name) {
-			continue
-		}
-
-		if authors := *s.authors.Load(); !authors.MayBeTrusted(name, namespace) {
-			return model.Blame("trust",
-				refuse(Invalid, "can't trust %.80q: there is no such account, or it is the robot of a team that doesn't "+
-					"manage this gate; name an existing user, or a robot that belongs to no namespace", name))
-		}
-	}
-	return nil
+// MayRequireMoreSigners reports whether a change that names no signers can nevertheless make further ones apply. That
+// happens if an exception ends, and until the upgrade to level 6 is finalized, if a policy's own signers give way to
+// those of a broader policy.
+func (c PolicyChange) MayRequireMoreSigners() bool {
+	changesExceptions := !slices.Equal(c.Was.Except, c.Now.Except)
+	return len(c.Was.Signers) > 0 && (len(c.Now.Signers) == 0 || changesExceptions)
 }
 
-// CheckPolicyCost returns an error if a namespace's policy would slow down the state machine, which all teams share.
-func CheckPolicyCost(policy fsm.Policy) error {
-	if policy.Namespace == "" {
-		return nil
-	}
-
-	patterns := policy.TagPatterns()
-	if len(patterns) > MaxTeamPatterns {
-		return fmt.Errorf("the policy has %d tag patterns, and the limit is %d; use * to combine some",
-			len(patterns), MaxTeamPatterns)
-	}
-	if err := pattern.Pattern(policy.Pattern).CheckShallow(); err != nil {
-		return err
-	}
-	return pattern.CheckCost(patterns...)
-}
-
-// CheckPolicyPattern says what to write instead of a pattern that other commands accept, but policies don't.
-func CheckPolicyPattern(text string) error {
-	if (fsm.Policy{Pattern: text}).Check() == nil {
-		return nil
-	}
-
-	if repo, tags, hasTags := strings.Cut(text, ":"); hasTags && pattern.CheckTag(tags) == nil {
-		return model.Blamef("pattern",
-			refuse(Invalid, "the pattern of a policy selects repositories; to limit a retention rule to some tags, "+
-				"write '%.255s' --tags '%.255s'", repo, tags),
-			"leave out the tags; you can add a retention rule for them to the policy")
-	}
-
-	parsed, err := pattern.Parse(text)
-	if err != nil || parsed.IsLiteral() {
-		return fsm.ErrPolicyInvalid
-	}
-
-	parent := text[:strings.LastIndexByte(parsed.Prefix(), '/')+1]
-	return model.Blame("pattern",
-		refuse(Invalid, "a policy can't have the pattern %s: it must be NAME, PREFIX/** or **, so that one of two "+
-			"overlapping policies is always more specific; write '%s**', which matches at any depth", text, parent))
-}
-
-// CheckAllowlistPattern returns a *RequestError unless an allowlist entry can have the pattern.
-func CheckAllowlistPattern(text string) error {
-	if CheckPolicyPattern(text) != nil {
-		return model.Blame("pattern", refuse(Invalid, "the pattern must be a repository name, PREFIX/** or **"))
-	}
-	return nil
-}
-
-// checkTagPatterns refuses tag patterns that can't match. It tolerates those that version 0.1.0 has stored for the same
-// repositories, because `pier apply` repeats the old patterns while it replaces them.
-func checkTagPatterns(requested fsm.Policy, matching []fsm.PolicyUse) error {
-	var stored []string
-	for _, policy := range matching {
-		if policy.Namespace == requested.Namespace {
-			stored = append(stored, policy.TagPatterns()...)
+// changesAround returns the positions of the changes whose patterns cover a repository or a policy pattern, most
+// specific first.
+func (p PolicyPlan) changesAround(name string) []int {
+	var positions []int
+	for _, candidate := range slices.Compact(fsm.PatternsOf(oci.Repo(name))) {
+		if n, isChanged := p.changed[candidate]; isChanged {
+			positions = append(positions, n)
 		}
 	}
-
-	errs := []error{
-		checkTagList("immutable", requested.Immutable, stored),
-		checkTagList("keep-tags", requested.KeepTags, stored),
-		checkTagList("signed-tags", requested.SignedTags, stored),
-		checkTagList("scanned-tags", requested.Scan.Gate.Tags, stored),
-	}
-	for _, rule := range requested.Retention {
-		errs = append(errs, checkTagList("tags", rule.Tags, stored), checkTagList("keep-tags", rule.KeepTags, stored))
-	}
-	return cmp.Or(errs...)
-}
-
-// checkTagList validates the tag patterns of one rule, apart from those that are already stored.
-func checkTagList(rule string, list pattern.TagList, stored []string) error {
-	for _, term := range list.Terms() {
-		text := strings.TrimPrefix(term, "!")
-		if err := pattern.CheckTag(text); err != nil && !slices.Contains(stored, text) {
-			return model.Blame(rule, refuse(Invalid, "%v", err))
-		}
-	}
-
-	if err := list.CheckExclusions(); err != nil {
-		return model.Blame(rule, refuse(Invalid, "%v", err))
-	}
-	return nil
-}
-
-// explainUnknownPolicy returns the error for removing a policy or a retention rule that doesn't exist.
-func explainUnknownPolicy(edit fsm.EditPolicy, matching []fsm.PolicyUse) error {
-	requested := edit.Requested()
-	if slices.ContainsFunc(matching, func(p fsm.PolicyUse) bool { return p.Key() == requested.Key() }) {
-		return refuse(NotFound, "the policy of %s has no retention rule for exactly these tags; "+
-			"`pier policy ls` lists its rules, and those of a namespace need --namespace", requested.Pattern)
-	}
-
-	if len(matching) > 0 && matching[0].Pattern == requested.Pattern {
-		return otherLayerError("the policy", matching[0].Policy, edit.Namespace)
-	}
-	return fsm.ErrPolicyUnknown
-}
-
-// checkUnset refuses to unset a rule that belongs to another layer, because the rule would still apply afterwards.
-func checkUnset(edit fsm.EditPolicy, own fsm.Policy, matching []fsm.PolicyUse) error {
-	for _, rule := range edit.Put.Unset {
-		if own.Sets(rule) {
-			continue
-		}
-
-		for _, other := range matching {
-			if other.Namespace != edit.Namespace && other.Sets(rule) {
-				return otherLayerError("the "+rule+" rule", other.Policy, edit.Namespace)
-			}
-		}
-	}
-	return nil
-}
-
-// otherLayerError refuses to remove a part of a policy that doesn't belong to the request's namespace.
-func otherLayerError(part string, policy fsm.Policy, requested pattern.Namespace) error {
-	if requested.Includes(policy.Namespace) {
-		return refuse(NotFound, "%s of %s belongs to a namespace; add --namespace %s", part, policy.Pattern, policy.Namespace)
-	}
-	return refuse(Forbidden, "%s of %s belongs to %s; ask them to change it",
-		part, policy.Pattern, managersOf(policy.Namespace))
-}
-
-func managersOf(namespace pattern.Namespace) string {
-	if namespace == "" {
-		return "the administrators"
-	}
-	return "the owners of " + string(namespace)
-}
-
-// checkTightens refuses a period or a quota that is looser than what is imposed on the policy's namespace. Lists
-// of tags and signers need no check, because they add to the lists of the other layers.
-func checkTightens(requested fsm.Policy, matching []fsm.PolicyUse) error {
-	if requested.Namespace == "" {
-		return nil
-	}
-
-	encloses := func(layer pattern.Namespace) bool { return layer.Contains(string(requested.Namespace)) }
-	imposed := fsm.Safeguards(matching, encloses)
-
-	if requested.Undo != 0 && requested.Undo < imposed.Undo {
-		limit := units.FormatDuration(time.Duration(imposed.Undo) * time.Hour)
-		err := refuse(Forbidden, "an owner can't loosen the undo period of %s; choose at least %s, or ask an administrator",
-			requested.Pattern, limit)
-		return model.Blamef("undo", err, "choose at least %s, or ask an administrator", limit)
-	}
-	if requested.KeepUntagged != 0 && requested.KeepUntagged < imposed.KeepUntagged {
-		return shorterUntaggedError(requested.Pattern, imposed.KeepUntagged)
-	}
-	if requested.Scan.MaxAge > imposed.Scan.MaxAge {
-		limit := units.FormatDuration(time.Duration(imposed.Scan.MaxAge) * time.Hour)
-		err := refuse(Forbidden, "an owner can't loosen the max-scan-age of %s; choose at most %s, or ask an administrator",
-			requested.Pattern, limit)
-		return model.Blamef("max-scan-age", err, "choose at most %s, or ask an administrator", limit)
-	}
-	if imposed.Quota != 0 && requested.Quota > imposed.Quota {
-		limit := units.FormatSize(imposed.Quota)
-		err := refuse(Forbidden, "an owner can't loosen the quota of %s; choose at most %s, or ask an administrator",
-			requested.Pattern, limit)
-		return model.Blamef("quota", err, "choose at most %s, or ask an administrator", limit)
-	}
-	return nil
-}
-
-// shorterUntaggedError refuses an owner's keep-untagged rule that is shorter than the imposed number of hours.
-func shorterUntaggedError(policyPattern string, imposed uint32) error {
-	if imposed == fsm.KeepForever {
-		err := refuse(Forbidden, "an owner can't shorten the keep-untagged rule of %s, which is set to forever; "+
-			"ask an administrator", policyPattern)
-		return model.Blamef("keep-untagged", err, "choose forever, or ask an administrator")
-	}
-
-	limit := units.FormatDuration(time.Duration(imposed) * time.Hour)
-	err := refuse(Forbidden, "an owner can't shorten the keep-untagged rule of %s; choose at least %s, "+
-		"or ask an administrator", policyPattern, limit)
-	return model.Blamef("keep-untagged", err, "choose at least %s, or ask an administrator", limit)
-}
-
-// checkKeepsSafeguards refuses a new name under which a repository would escape a rule that the caller may not loosen.
-func (g *Gate) checkKeepsSafeguards(caller propose.Caller, oldName, newName oci.Repo) error {
-	before, err := g.state.MatchingPolicies(string(oldName))
-	if err != nil {
-		return err
-	}
-
-	after, err := g.state.MatchingPolicies(string(newName))
-	if err != nil {
-		return err
-	}
-
-	layers := []pattern.Namespace{""}
-	for _, policy := range before {
-		layers = append(layers, policy.Namespace)
-	}
-	slices.Sort(layers)
-
-	for _, layer := range slices.Compact(layers) {
-		if caller.Permissions.MayLoosen(layer, oldName) {
-			continue
-		}
-
-		// A rule of an inner layer is no substitute, because its owner could remove it after the rename.
-		binds := func(other pattern.Namespace) bool { return other.Includes(layer) }
-		if rule := loosenedRule(before, after, binds); rule != "" {
-			return model.Blame("name", refuse(Forbidden, "the name %s would loosen the %s rule that %s have set for %s; "+
-				"choose a name with the same rules, or ask them to rename it", newName, rule, managersOf(layer), oldName))
-		}
-	}
-	return nil
-}
-
-// loosenedRule compares the policies of two names in some layers. It returns the name of a rule that is looser for the
-// second name, or "" if there is none.
-func loosenedRule(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace) bool) string {
-	old := fsm.Safeguards(before, inLayer)
-	now := fsm.Safeguards(after, inLayer)
-
-	// Leaving a quota is fine only for another one that is no larger, and that didn't apply before.
-	entered := fsm.Safeguards(policiesOnlyIn(after, before), inLayer).Quota
-	left := fsm.Safeguards(policiesOnlyIn(before, after), inLayer).Quota
-
-	switch {
-	case !now.Immutable.Covers(old.Immutable):
-		return "immutable"
-	case !pattern.CoversAll(now.Signers, old.Signers):
-		return "signers"
-	case !now.SignedTags.Covers(old.SignedTags):
-		return "signed-tags"
-	case !keepsGates(before, after, inLayer):
-		return "scanned-tags"
-	case now.Scan.MaxAge > old.Scan.MaxAge:
-		return "max-scan-age"
-	case now.Undo < old.Undo:
-		return "undo"
-	case max(now.KeepUntagged, now.Undo) < old.KeepUntagged:
-		return "keep-untagged" // The default is no substitute, because an owner can replace it with any period.
-	case left != 0 && (entered == 0 || entered > left):
-		return "quota"
-	}
-	return ""
-}
-
-// keepsGates reports whether each gate of some layers has a successor that is at least as strict.
-func keepsGates(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace) bool) bool {
-	for _, old := range fsm.ScanGatesOf(before) {
-		isNewlyTrusted := func(name string) bool { return !slices.Contains(old.Trusted, name) }
-		isAsStrict := func(gate fsm.ScanGate) bool {
-			return gate.Namespace.Includes(old.Namespace) &&
-				gate.Tags.Covers(old.Tags) &&
-				slices.Index(fsm.Severities, gate.FailOn) >= slices.Index(fsm.Severities, old.FailOn) &&
-				(old.Fixable || !gate.Fixable) &&
-				(old.AllowUnknown || !gate.AllowUnknown) &&
-				!slices.ContainsFunc(gate.Trusted, isNewlyTrusted)
-		}
-
-		if inLayer(old.Namespace) && !slices.ContainsFunc(fsm.ScanGatesOf(after), isAsStrict) {
-			return false
-		}
-	}
-	return true
-}
-
-func policiesOnlyIn(policies, others []fsm.PolicyUse) []fsm.PolicyUse {
-	return slices.DeleteFunc(slices.Clone(policies), func(policy fsm.PolicyUse) bool {
-		return slices.ContainsFunc(others, func(other fsm.PolicyUse) bool { return other.Key() == policy.Key() })
-	})
+	return positions
 }

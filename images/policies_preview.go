@@ -71,35 +71,63 @@ type Inversion struct {
 	Kept    oci.Tag
 }
 
-// Forecast predicts what would happen if policy replaced the stored policy with the same pattern. It examines only the
-// repositories that the viewer may pull. Unless detailed is set, it skips repositories without retention rules or
-// signers. If the state can't be read or ctx ends, it may return an error together with a partial result.
-// The in-use lists named in withoutLists are disregarded.
+// Preview asks what one change of a plan does, together with the plan's other changes, whether or not they have been
+// made.
+type Preview struct {
+	Plan   PolicyPlan
+	Change PolicyChange
+	// Detailed asks for the decisions, and for a comparison with the old rules.
+	Detailed bool
+	// WithoutLists names the in-use lists to disregard.
+	WithoutLists []string
+}
+
+func (p Preview) inUseLists(state *fsm.State) ([]InUseList, error) {
+	lists, err := InUseLists(state)
+	return slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(p.WithoutLists, list.Name) }), err
+}
+
+// eachRepository calls visit for the change's repositories that the viewer may pull, until it returns false. It leaves
+// out those that belong to a more specific change of the plan, and those that are deleted in the meantime.
+func (p Preview) eachRepository(ctx context.Context, viewer Viewer, visit func(oci.Repo) (bool, error)) error {
+	own := p.Change.Now.Pattern
+
+	return viewer.EachRepository(ctx, own, "", func(repo oci.Repo) (bool, error) {
+		around := p.Plan.changesAround(string(repo))
+		if len(around) > 0 && p.Plan.Changes[around[0]].Now.Pattern != own {
+			return true, nil
+		}
+
+		more, err := visit(repo)
+		if IsUnknown(err) {
+			return true, nil
+		}
+		return more, err
+	})
+}
+
+// Forecast predicts what happens to the existing tags. Unless the preview is detailed, it skips repositories without
+// retention rules or signers. If the state can't be read or ctx ends, it may return an error together with a partial
+// result.
 //
 // Forecasts take turns with large repositories, and fail with the errors of limits.Pool.Acquire if that takes too long.
-func (i *Images) Forecast(
-	ctx context.Context, viewer Viewer, policy fsm.Policy, detailed bool, withoutLists ...string,
-) (Forecast, error) {
+func (i *Images) Forecast(ctx context.Context, viewer Viewer, preview Preview) (Forecast, error) {
 	state := i.Catalog.state
-	lists, err := InUseLists(state)
+	lists, err := preview.inUseLists(state)
 	if err != nil {
 		return Forecast{}, err
 	}
-	lists = slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(withoutLists, list.Name) })
 
 	f := forecaster{
 		state:      state,
 		signatures: i.Signatures,
 		memory:     &i.forecasts,
 		lists:      lists,
-		policy:     policy,
-		detailed:   detailed,
+		plan:       preview.Plan,
+		detailed:   preview.Detailed,
 	}
-	err = viewer.EachRepository(ctx, policy.Pattern, "", func(repo oci.Repo) (bool, error) {
+	err = preview.eachRepository(ctx, viewer, func(repo oci.Repo) (bool, error) {
 		err := f.addRepository(ctx, repo)
-		if errors.Is(err, fsm.ErrNameUnknown) {
-			return true, nil // The repository was deleted in the meantime.
-		}
 		return !f.Incomplete, err
 	})
 	return f.Forecast, err
@@ -113,12 +141,12 @@ type forecaster struct {
 	signatures *Signatures
 	memory     *limits.Pool
 	lists      []InUseList
-	policy     fsm.Policy
+	plan       PolicyPlan
 	detailed   bool
 }
 
 func (f *forecaster) addRepository(ctx context.Context, repo oci.Repo) error {
-	policies, rules, err := f.state.PoliciesWith(f.policy, string(repo))
+	policies, rules, err := f.state.PoliciesWith(f.plan.After, string(repo))
 	if err != nil {
 		return err
 	}
@@ -197,13 +225,13 @@ type baseline struct {
 	signers fsm.SignerRule
 }
 
-// storedRules applies the rules that a repository has now. The result is empty unless the forecast is detailed.
+// storedRules applies the rules that a repository has before the plan. The result is empty unless the forecast is detailed.
 func (f *forecaster) storedRules(repo oci.Repo, contents retention.Repository) (baseline, error) {
 	if !f.detailed {
 		return baseline{}, nil
 	}
 
-	policies, rules, err := f.state.PoliciesOf(repo)
+	policies, rules, err := f.state.PoliciesWith(f.plan.Before, string(repo))
 	if err != nil {
 		return baseline{}, err
 	}

@@ -25,32 +25,28 @@ type UntaggedGroup struct {
 	Examples []Reference
 }
 
-// ForecastUntagged predicts which untagged images a change of a policy removes earlier, whether or not the change has
-// been made. It leaves out the images that are pinned or in use, and disregards the in-use lists named in withoutLists.
-// It reads the images of only those repositories whose period becomes shorter, and fails like Forecast.
-func (i *Images) ForecastUntagged(
-	ctx context.Context, viewer Viewer, change fsm.PolicyResult, withoutLists ...string,
-) (UntaggedForecast, error) {
+// ForecastUntagged predicts which untagged images are removed earlier. It leaves out the images that are pinned or in
+// use. It reads the images of only those repositories whose period becomes shorter, and fails like Forecast.
+func (i *Images) ForecastUntagged(ctx context.Context, viewer Viewer, preview Preview) (UntaggedForecast, error) {
 	state := i.Catalog.state
 
-	changesPeriod := change.Was.KeepUntagged != change.Now.KeepUntagged || change.Was.Undo != change.Now.Undo
-	if !changesPeriod {
+	mayChangePeriod := func(n int) bool {
+		c := preview.Plan.Changes[n]
+		changesPeriod := c.Was.KeepUntagged != c.Now.KeepUntagged || c.Was.Undo != c.Now.Undo
+		return changesPeriod || !slices.Equal(c.Was.Except, c.Now.Except)
+	}
+	if !slices.ContainsFunc(preview.Plan.changesAround(preview.Change.Now.Pattern), mayChangePeriod) {
 		return UntaggedForecast{}, nil
 	}
 
-	lists, err := InUseLists(state)
+	lists, err := preview.inUseLists(state)
 	if err != nil {
 		return UntaggedForecast{}, err
 	}
-	lists = slices.DeleteFunc(lists, func(list InUseList) bool { return slices.Contains(withoutLists, list.Name) })
 
-	f := untaggedForecaster{images: i, state: state, viewer: viewer, lists: lists, change: change}
-	err = viewer.EachRepository(ctx, change.Now.Pattern, "", func(repo oci.Repo) (bool, error) {
-		err := f.addRepository(ctx, repo)
-		if IsUnknown(err) {
-			return true, nil // The repository was deleted in the meantime.
-		}
-		return true, err
+	f := untaggedForecaster{images: i, state: state, viewer: viewer, lists: lists, plan: preview.Plan}
+	err = preview.eachRepository(ctx, viewer, func(repo oci.Repo) (bool, error) {
+		return true, f.addRepository(ctx, repo)
 	})
 
 	if ctx.Err() != nil {
@@ -68,16 +64,16 @@ type untaggedForecaster struct {
 	state  *fsm.State
 	viewer Viewer
 	lists  []InUseList
-	change fsm.PolicyResult
+	plan   PolicyPlan
 }
 
 func (f *untaggedForecaster) addRepository(ctx context.Context, repo oci.Repo) error {
-	_, before, err := f.state.PoliciesWith(f.change.Was, string(repo))
+	_, before, err := f.state.PoliciesWith(f.plan.Before, string(repo))
 	if err != nil {
 		return err
 	}
 
-	_, after, err := f.state.PoliciesWith(f.change.Now, string(repo))
+	_, after, err := f.state.PoliciesWith(f.plan.After, string(repo))
 	if err != nil || after.UntaggedHours() >= before.UntaggedHours() {
 		return err
 	}

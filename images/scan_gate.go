@@ -116,6 +116,7 @@ func (s *Scans) checkImage(ctx context.Context, repo oci.Repo, image Reference, 
 
 	trust := s.newTrust(isScanner, gate.Namespace, gate.Trusted)
 	trust.RulesOf = image.Repo
+	trust.MaxAge = gate.Age()
 
 	platforms, done := s.reports.Platforms(ctx, report.Selection{Repo: repo, Image: image.Digest, Trust: trust})
 	defer done()
@@ -181,8 +182,8 @@ func (s *Scans) checkAllTags(ctx context.Context, repo, newName oci.Repo) error 
 // report with findings, or the withdrawal of a VEX statement.
 func (s *Scans) checkKeepsEvidence(repo oci.Repo, d digest.Digest) error {
 	gates, err := s.state.ScanGates(repo)
-	i := slices.IndexFunc(gates, func(gate fsm.ScanGate) bool { return gate.Namespace == "" })
-	if i < 0 {
+	gates = slices.DeleteFunc(gates, func(gate fsm.ScanGate) bool { return gate.Namespace != "" })
+	if len(gates) == 0 {
 		return err
 	}
 
@@ -197,10 +198,13 @@ func (s *Scans) checkKeepsEvidence(repo oci.Repo, d digest.Digest) error {
 	}
 
 	authors := *s.authors.Load()
-	isTrusted := authors.IsAdministrator(info.By, info.Created) || slices.Contains(gates[i].Trusted, info.By)
-	if isTrusted || authors.ScansForAdministrators(info.By, repo) {
-		return refuse(Forbidden, "the policy %s relies on the attachments of %s; ask an administrator to remove this one",
-			gates[i].Pattern, info.By)
+	isTrustedByAll := authors.IsAdministrator(info.By, info.Created) || authors.ScansForAdministrators(info.By, repo)
+
+	for _, gate := range gates {
+		if isTrustedByAll || slices.Contains(gate.Trusted, info.By) {
+			return refuse(Forbidden, "the policy %s relies on the attachments of %s; ask an administrator to remove this one",
+				gate.Pattern, info.By)
+		}
 	}
 	return nil
 }

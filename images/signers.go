@@ -279,11 +279,11 @@ func signerNamespace(document fsm.Document) pattern.Namespace {
 // A namespace's policy may require that namespace's signers and those of the administrators. If both have a signer of
 // the same name, a name without a namespace means the namespace's own. The administrators' policies may require only
 // their own signers, because an owner could otherwise loosen such a policy by replacing a key. For any other name,
-// Resolve returns a *RequestError that doesn't reveal whether the signer exists.
-func (s *Signers) Resolve(namespace pattern.Namespace, names []string) ([]string, error) {
+// Resolve returns a *RequestError that doesn't reveal whether the signer exists. The planned signers count as existing.
+func (s *Signers) Resolve(namespace pattern.Namespace, names []string, planned ...string) ([]string, error) {
 	var resolved []string
 	for _, name := range names {
-		fullName, err := s.resolve(namespace, name)
+		fullName, err := s.resolve(namespace, name, planned)
 		if err != nil {
 			return nil, err
 		}
@@ -292,7 +292,7 @@ func (s *Signers) Resolve(namespace pattern.Namespace, names []string) ([]string
 	return resolved, nil
 }
 
-func (s *Signers) resolve(namespace pattern.Namespace, name string) (string, error) {
+func (s *Signers) resolve(namespace pattern.Namespace, name string, planned []string) (string, error) {
 	if owner, _ := SplitSignerName(name); owner != "" && owner != namespace {
 		return "", model.Blame("signers",
 			refuse(Invalid, "only the policies of the namespace %.64q can require its signers; "+
@@ -304,7 +304,7 @@ func (s *Signers) resolve(namespace pattern.Namespace, name string) (string, err
 		if err != nil {
 			return "", err
 		}
-		if found {
+		if found || slices.Contains(planned, candidate) {
 			return candidate, nil
 		}
 	}

@@ -136,7 +136,7 @@ func New(
 			webhooks:     hooks,
 			buckets:      buckets,
 			overview:     o.Overview,
-			gate:         all.Gate,
+			images:       all,
 			remote:       new(atomic.Pointer[remoteFindings]),
 			causes:       new(atomic.Pointer[[]client.Finding]),
 			untagged:     new(limits.Costly[map[string]untaggedInQuota]),

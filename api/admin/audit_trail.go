@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -46,7 +47,7 @@ func (a auditor) audited(
 		return handle(ctx, s, in)
 	}
 
-	t := &trail{auditor: a, session: s, right: call.Right, id: rand.Text(), began: time.Now().UTC()}
+	t := &trail{auditor: a, session: s, path: call.Path, right: call.Right, id: rand.Text(), began: time.Now().UTC()}
 	t.byAdmin = s.IsAdmin()
 	t.affected = affectedNamespace(in)
 
@@ -82,6 +83,7 @@ func affectedNamespace(in any) string {
 type trail struct {
 	auditor
 	session  *httpguard.Session
+	path     string
 	right    client.Right
 	byAdmin  bool
 	id       string // differs from the request's ID, which the client can choose
@@ -102,6 +104,33 @@ func (t *trail) Record() (fsm.AuditRecord, bool) {
 		return fsm.AuditRecord{}, false
 	}
 	return t.record(t.line(http.StatusOK)), true
+}
+
+// auditPart is one of several changes that a call makes in one command. It is recorded like the call that would make
+// this change alone, so that filters find it, and the owners whom it affects see it.
+type auditPart struct {
+	path, target string
+	request      any
+}
+
+// recordsOfParts returns the audit records for the parts of the call to which ctx belongs.
+func recordsOfParts(ctx context.Context, parts []auditPart) []fsm.AuditRecord {
+	t, isAudited := propose.AuditTrailOf(ctx).(*trail)
+	if !isAudited {
+		return nil
+	}
+
+	records := make([]fsm.AuditRecord, len(parts))
+	for i, part := range parts {
+		line := t.line(http.StatusOK)
+		line.Action = strings.TrimSuffix(line.Action, t.path) + part.path
+		line.Target, _ = auditTarget(part.target)
+		line.Namespace = cmp.Or(line.Namespace, affectedNamespace(part.request))
+
+		records[i] = t.record(line)
+		records[i].ID += "-" + strconv.Itoa(i)
+	}
+	return records
 }
 
 // Stored notes which version of the record the state has.

@@ -224,18 +224,22 @@ func needsSlot(right client.Right) bool {
 	return right >= client.LoggedIn || right == client.AdminUnlessOpen || right == client.MayReadStatus
 }
 
+var errTargetTooLarge = apierr.New(413, apierr.Unsupported,
+	"the change is too large for a line of the audit log; split it into smaller changes")
+
 // setAuditTarget records the description of a change for the audit log. If the description is too long, setAuditTarget
 // records its beginning with an ellipsis, and returns an error, so that the caller can reject the change.
-func setAuditTarget(s *httpguard.Session, target string) error {
-	target = apierr.Printable(redact.SecretsInList(target))
-	s.Request.Object.Target = target
+func setAuditTarget(s *httpguard.Session, target string) (err error) {
+	s.Request.Object.Target, err = auditTarget(target)
+	return err
+}
 
+func auditTarget(description string) (string, error) {
+	target := apierr.Printable(redact.SecretsInList(description))
 	if len(target) > maxTarget {
-		s.Request.Object.Target = target[:maxTarget] + "…"
-		return apierr.New(413, apierr.Unsupported,
-			"the change is too large for a line of the audit log; split it into smaller changes")
+		return target[:maxTarget] + "…", errTargetTooLarge
 	}
-	return nil
+	return target, nil
 }
 
 // CallFromPage makes an admin call on behalf of a visitor of the web UI. The call is authorized and audited as if it

@@ -6,6 +6,7 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images/propose"
 	"pier/internal/model"
 )
 
@@ -93,6 +94,9 @@ func finalizeUpgrade(state *fsm.State) handler[client.None, client.None] {
 		}
 
 		_, err = s.Propose(ctx, finalize)
+		if err == nil {
+			propose.NoteRevocation(ctx) // The signers of broader policies can begin to apply.
+		}
 		return client.None{}, err
 	}
 }

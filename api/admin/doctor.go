@@ -56,7 +56,7 @@ type Doctor struct {
 	webhooks     webhooks
 	buckets      Buckets
 	overview     *overview.Overview
-	gate         *images.Gate
+	images       *images.Images
 	checkSelf    func(context.Context) []client.Finding
 	examineDisks func(context.Context)
 	noChecks     bool                     // see Options.WithoutChecks
@@ -185,7 +185,7 @@ func (d Doctor) findings(
 
 	// The checks that may have to wait for the network run concurrently.
 	var checks sync.WaitGroup
-	var local, quorum, rotation, syncRuns, hazards, scans, quotas []client.Finding
+	var local, quorum, rotation, syncRuns, hazards, scans, quotas, stricter []client.Finding
 	checks.Go(func() { local = d.diagnose(ctx).Findings })
 
 	// A halted node can't tell whether the others have a quorum.
@@ -199,6 +199,7 @@ func (d Doctor) findings(
 		checks.Go(func() { syncRuns = d.upstreams.checkSyncRuns(ctx) })
 		checks.Go(func() { scans = d.checkScans(ctx) })
 		checks.Go(func() { quotas = d.checkQuotas() })
+		checks.Go(func() { stricter = d.checkStricterPolicies(ctx) })
 	}
 
 	peers := make([][]client.Finding, len(nodes))
@@ -219,6 +220,7 @@ func (d Doctor) findings(
 		checkPushes(status),
 		[]client.Finding{checkVersions(nodes)},
 		checkUpgrade(status),
+		stricter,
 		rotation,
 		checkSilentMembers(status, nodes),
 		checkSickNodes(status),

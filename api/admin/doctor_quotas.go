@@ -2,7 +2,6 @@ package admin
 
 import (
 	"slices"
-	"strings"
 
 	"pier/api/client"
 	"pier/fsm"
@@ -19,7 +18,7 @@ type untaggedInQuota struct {
 // checkRefusedPushes warns about the quotas that have refused a push on this node, and still have no space for it. The
 // message is the same on all nodes, so that people see it once.
 func (d Doctor) checkRefusedPushes() []client.Finding {
-	refusing, _ := d.gate.RefusingQuotas() // If the state can't be read, other checks report it.
+	refusing, _ := d.images.Gate.RefusingQuotas() // If the state can't be read, other checks report it.
 
 	var findings []client.Finding
 	for _, policy := range refusing {
@@ -39,17 +38,17 @@ func (d Doctor) checkQuotas() []client.Finding {
 		return nil
 	}
 
-	byPattern := d.untagged.Get(func() map[string]untaggedInQuota {
+	byKey := d.untagged.Get(func() map[string]untaggedInQuota {
 		measured := make(map[string]untaggedInQuota)
 		for _, policy := range filling {
-			measured[policy.Pattern] = d.measureUntagged(policy.Pattern)
+			measured[policy.Key()] = d.measureUntagged(policy.Policy)
 		}
 		return measured
 	})
 
 	var findings []client.Finding
 	for _, policy := range filling {
-		untagged := byPattern[policy.Pattern]
+		untagged := byKey[policy.Key()]
 		if !fsm.IsLargeShare(untagged.bytes, policy.Used) {
 			continue
 		}
@@ -79,19 +78,17 @@ func (d Doctor) fillingQuotas() []fsm.PolicyUse {
 	})
 }
 
-// measureUntagged reads all repositories of a policy's pattern that have changed.
-func (d Doctor) measureUntagged(policyPattern string) untaggedInQuota {
-	repos := d.state.RepositoryNamed(policyPattern)
-	if prefix, isWildcard := strings.CutSuffix(policyPattern, "**"); isWildcard {
-		repos = d.state.AllRepositories(prefix, "")
-	}
-
+// measureUntagged reads all repositories of a policy that have changed.
+func (d Doctor) measureUntagged(policy fsm.Policy) untaggedInQuota {
 	var total untaggedInQuota
 	var most int64
 
-	for repo, err := range repos {
+	for repo, err := range d.state.RepositoriesOf(policy.Pattern) {
 		if err != nil {
 			break
+		}
+		if !policy.Matches(repo) {
+			continue
 		}
 
 		amounts, _ := d.state.Reclaimable(repo)

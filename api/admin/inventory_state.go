@@ -133,7 +133,7 @@ func (b *inventoryBuilder) addAccount(account fsm.Principal, namespace string) {
 	}
 }
 
-// addPolicies lists all policies, because each rule can protect images, delete them, or override a stricter rule.
+// addPolicies lists all policies, because each rule can protect or delete images, and each exception lifts rules.
 func (b *inventoryBuilder) addPolicies() error {
 	policies, err := b.state.Policies()
 	if err != nil {

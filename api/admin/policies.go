@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"pier/api/access/accounts"
 	"pier/api/access/httpguard"
@@ -11,7 +10,6 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
-	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -28,6 +26,9 @@ func (ps policies) routes() []route {
 		callRoute(client.ListPolicies, latest(ps.listPolicies)),
 		callRoute(client.SetPolicy, ps.setPolicy),
 		callRoute(client.RemovePolicy, ps.removePolicy),
+		callRoute(client.EditPolicies, ps.editPolicies),
+		callRoute(client.TestPolicyEdits, ps.testPolicyEdits),
+		callRoute(client.ListStricterPolicies, latest(ps.listStricter)),
 		callRoute(client.RunPolicies, ps.runPolicies),
 		callRoute(client.TestPolicy, ps.testPolicy),
 		callRoute(client.ExplainPolicy, latest(ps.explainPolicy)),
@@ -36,47 +37,15 @@ func (ps policies) routes() []route {
 }
 
 // plan authorizes and validates a request to change or remove a policy. The caller must have waited for a fresh state.
-func (ps policies) plan(
-	ctx context.Context, s *httpguard.Session, in client.Policy, remove bool,
-) (images.PolicyPlan, error) {
+func (ps policies) plan(ctx context.Context, s *httpguard.Session, in client.PolicyEdit) (images.PolicyPlan, error) {
 	namespace, err := s.ChooseNamespace(in.Namespace, in.Pattern)
 	if err != nil {
 		return images.PolicyPlan{}, err
 	}
 
-	setsRules := len(client.RulesOf(in)) > 0
-	if remove && (setsRules || len(in.Unset) > 0 || len(in.Retention) > 0) {
-		return images.PolicyPlan{}, invalidf("remove applies to the whole policy, so the request can't name rules")
-	}
-
-	// Rules can always be removed, even from a policy that never applies.
-	if setsRules {
-		if err := ps.mirror.Upstreams().CheckPatterns(in.Pattern); err != nil {
-			return images.PolicyPlan{}, err
-		}
-	}
-
-	edit := fsm.EditPolicy{Namespace: namespace, Remove: remove}
-	edit.Put, err = policyCommand(in, client.RuleNames)
+	edit, err := ps.editOf(s, namespace, in)
 	if err != nil {
 		return images.PolicyPlan{}, err
-	}
-
-	edit.Retention, err = retentionEdits(in.Retention)
-	if err != nil {
-		return images.PolicyPlan{}, err
-	}
-
-	if namespace != "" {
-		snapshot, err := ps.access.Snapshot()
-		if err != nil {
-			return images.PolicyPlan{}, err
-		}
-		edit.CountWithin = snapshot.Permissions.TeamOf(namespace)
-
-		if err := accounts.CheckNamespaceExists(s, snapshot, namespace); err != nil && setsRules {
-			return images.PolicyPlan{}, err
-		}
 	}
 
 	plan, err := ps.images.PlanPolicy(edit)
@@ -84,24 +53,60 @@ func (ps policies) plan(
 		return images.PolicyPlan{}, err
 	}
 
-	if err := ps.checkSwitchedOff(in, plan.Now); err != nil {
+	if err := ps.checkSwitchedOff(in.Policy, plan.After); err != nil {
 		return images.PolicyPlan{}, err
 	}
 
-	if setsRules {
-		warnOfUnmatched(ctx, s, ps.mirror.Upstreams(), in.Pattern)
-		warnOfRegularExpressions(s, edit)
-	}
+	ps.warnOfPatterns(ctx, s, edit)
 	return plan, nil
 }
 
+// editOf converts a request for which the caller has been authorized into a command.
+func (ps policies) editOf(
+	s *httpguard.Session, namespace pattern.Namespace, in client.PolicyEdit,
+) (edit fsm.EditPolicy, err error) {
+	setsRules := len(client.RulesOf(in.Policy)) > 0
+	if in.Remove && (setsRules || len(in.Unset) > 0 || len(in.Retention) > 0) {
+		return edit, invalidf("remove applies to the whole policy, so the request can't name rules")
+	}
+
+	// Rules can always be removed, even from a policy that never applies.
+	if setsRules {
+		if err := ps.mirror.Upstreams().CheckPatterns(append([]string{in.Pattern}, in.Except...)...); err != nil {
+			return edit, err
+		}
+	}
+
+	edit = fsm.EditPolicy{Namespace: namespace, Remove: in.Remove}
+	edit.Put, err = policyCommand(in.Policy, client.RuleNames)
+	if err != nil {
+		return edit, err
+	}
+
+	edit.Retention, err = retentionEdits(in.Retention)
+	if err != nil || namespace == "" {
+		return edit, err
+	}
+
+	snapshot, err := ps.access.Snapshot()
+	if err != nil {
+		return edit, err
+	}
+	edit.CountWithin = snapshot.Permissions.TeamOf(namespace)
+
+	if setsRules {
+		err = accounts.CheckNamespaceExists(s, snapshot, namespace)
+	}
+	return edit, err
+}
+
 // checkSwitchedOff refuses to switch off a rule that would still apply, because the policy inherits it.
-func (ps policies) checkSwitchedOff(in client.Policy, changed fsm.Policy) error {
+func (ps policies) checkSwitchedOff(in client.Policy, draft fsm.Draft) error {
 	if len(in.SwitchedOff) == 0 {
 		return nil
 	}
 
-	applied, _, err := ps.state.PoliciesWith(changed, changed.Pattern)
+	applied, _, err := ps.state.PoliciesWith(draft, in.Pattern)
 	if err != nil {
 		return err
 	}
@@ -112,121 +117,20 @@ func (ps policies) checkSwitchedOff(in client.Policy, changed fsm.Policy) error 
 	return nil
 }
 
-// warnOfRegularExpressions adds a warning to the response for each tag pattern that looks like a regular expression.
-func warnOfRegularExpressions(s *httpguard.Session, edit fsm.EditPolicy) {
-	for _, text := range edit.Requested().TagPatterns() {
+// warnOfPatterns adds a warning to the response for each repository pattern that matches nothing, and for each tag
+// pattern that looks like a regular expression.
+func (ps policies) warnOfPatterns(ctx context.Context, s *httpguard.Session, edit fsm.EditPolicy) {
+	requested := edit.Requested()
+	if !requested.IsEmpty() {
+		warnOfUnmatched(ctx, s, ps.mirror.Upstreams(), requested.Pattern)
+	}
+	warnOfUnmatched(ctx, s, ps.mirror.Upstreams(), requested.Except...)
+
+	for _, text := range requested.TagPatterns() {
 		if warning := pattern.TagWarning(text); warning != "" {
 			s.Warn(warning)
 		}
 	}
-}
-
-func retentionEdits(rules []client.RetentionRule) ([]fsm.RetentionEdit, error) {
-	var edits []fsm.RetentionEdit
-	scopes := make(map[string]bool)
-
-	for _, rule := range rules {
-		if scopes[rule.Scope()] {
-			return nil, invalidf("two retention rules have the tags %.200q; combine them", rule.Scope())
-		}
-		scopes[rule.Scope()] = true
-
-		put, err := policyCommand(rule.Unscoped(), client.KeepNames)
-		if err != nil {
-			return nil, err
-		}
-
-		changesNothing := !put.Policy.HasRetention() && len(rule.Unset) == 0
-		if len(rule.Tags) == 0 || changesNothing {
-			return nil, model.Blamef("tags", invalidf("a retention rule needs tags, and a positive value such as keep-last"),
-				"name the tags, and fill in at least one of the rules below")
-		}
-
-		// The set of patterns identifies the rule, and the state doesn't sort a list with exclusions.
-		tags := slices.Compact(slices.Sorted(slices.Values(rule.Tags)))
-
-		edits = append(edits, fsm.RetentionEdit{
-			Rule: fsm.RetentionRule{
-				Tags:         pattern.NewTagList(tags...),
-				KeepLast:     rule.KeepLast,
-				KeepVersions: rule.KeepVersions,
-				KeepUsed:     put.Policy.KeepUsed,
-				KeepTags:     put.Policy.KeepTags,
-			},
-			Unset:       rule.Unset,
-			KeepAliases: rule.KeepAliases,
-		})
-	}
-	return edits, nil
-}
-
-// policyCommand converts a request, apart from its namespace and its scoped retention rules, into a command for the
-// state machine. ruleNames lists the rules that the request may unset.
-func policyCommand(in client.Policy, ruleNames []string) (fsm.PutPolicy, error) {
-	for _, name := range in.Unset {
-		if !slices.Contains(ruleNames, name) {
-			known := strings.Join(ruleNames, ", ")
-			return fsm.PutPolicy{}, invalidf("unknown rule %.40q; the rules are %s", name, known)
-		}
-
-		isSet := func(rule client.Rule) bool { return rule.Key() == name }
-		if slices.ContainsFunc(client.RulesOf(in), isSet) {
-			return fsm.PutPolicy{}, invalidf("the request both sets and unsets %s; choose one", name)
-		}
-	}
-
-	policy := fsm.Policy{Pattern: in.Pattern}
-	stored := policy.Fields()
-	for _, field := range in.Fields() {
-		if err := field.Store(stored[field.Name]); err != nil {
-			return fsm.PutPolicy{}, invalid(err)
-		}
-	}
-	return fsm.PutPolicy{Policy: policy, Unset: in.Unset}, nil
-}
-
-// clientPolicies converts policies for a caller who has asked about a repository or a pattern.
-func clientPolicies(s *httpguard.Session, askedAbout string, list []fsm.PolicyUse) []client.Policy {
-	converted := convertAll(list, clientPolicy)
-	for i, policy := range converted {
-		if !s.MaySeeUsage(policy.Pattern, askedAbout) {
-			converted[i].Used = 0
-			converted[i].UsageHidden = true
-		}
-	}
-	return converted
-}
-
-func clientRetention(rules []fsm.RetentionRule) []client.RetentionRule {
-	var converted []client.RetentionRule
-	for i, rule := range rules {
-		converted = append(converted, client.RetentionRule{
-			Tags:         rule.Tags.Terms(),
-			KeepLast:     rule.KeepLast,
-			KeepVersions: rule.KeepVersions,
-			KeepUsed:     client.FormatHours(rule.KeepUsed),
-			KeepTags:     rule.KeepTags.Terms(),
-		})
-		if rule.KeepAliases {
-			converted[i].KeepAliases = new(true)
-		}
-	}
-	return converted
-}
-
-func clientPolicy(p fsm.PolicyUse) client.Policy {
-	policy := client.Policy{
-		Pattern:   p.Pattern,
-		Namespace: string(p.Namespace),
-		Retention: clientRetention(p.Retention),
-		Used:      p.Used,
-	}
-
-	stored := p.Fields()
-	for _, field := range policy.Fields() {
-		field.Load(stored[field.Name])
-	}
-	return policy
 }
 
 func (ps policies) listPolicies(_ context.Context, s *httpguard.Session, _ client.None) ([]client.Policy, error) {
@@ -235,8 +139,14 @@ func (ps policies) listPolicies(_ context.Context, s *httpguard.Session, _ clien
 		return nil, err
 	}
 
-	isHidden := func(policy fsm.PolicyUse) bool { return !s.MaySeePolicy(policy.Pattern) }
-	return ps.withUsage(s, "", slices.DeleteFunc(all, isHidden))
+	// The exceptions of a broad policy can name the repositories of other teams.
+	isHidden := func(policyPattern string) bool { return !s.MaySeePolicy(policyPattern) }
+	all = slices.DeleteFunc(all, func(policy fsm.PolicyUse) bool { return isHidden(policy.Pattern) })
+	for i, policy := range all {
+		all[i].Except = slices.DeleteFunc(policy.Except, isHidden)
+	}
+
+	return ps.withUsage(s, "", all)
 }
 
 // withUsage is like clientPolicies, but adds how much of each policy's usage is mirrored.
@@ -281,41 +191,44 @@ func (ps policies) setPolicy(ctx context.Context, s *httpguard.Session, in clien
 }
 
 func (ps policies) putPolicy(ctx context.Context, s *httpguard.Session, in client.Policy) (client.PolicyEffect, error) {
-	return ps.change(ctx, s, in, false)
+	return ps.change(ctx, s, client.PolicyEdit{Policy: in})
 }
 
 func (ps policies) removePolicy(
 	ctx context.Context, s *httpguard.Session, in client.PolicyKey,
 ) (client.PolicyEffect, error) {
-	return ps.change(ctx, s, client.Policy{Pattern: in.Pattern, Namespace: in.Namespace}, true)
+	return ps.change(ctx, s, client.PolicyEdit{Pattern: in.Pattern, Namespace: in.Namespace, Remove: true})
 }
 
-func (ps policies) change(
-	ctx context.Context, s *httpguard.Session, in client.Policy, remove bool,
-) (client.PolicyEffect, error) {
+func (ps policies) change(ctx context.Context, s *httpguard.Session, in client.PolicyEdit) (client.PolicyEffect, error) {
 	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.PolicyEffect{}, err
 	}
 
-	plan, err := ps.plan(ctx, s, in, remove)
+	plan, err := ps.plan(ctx, s, in)
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
+	change := plan.Changes[0]
 
-	// Record the removed rules in the audit log. A policy must be removable even if its description gets truncated.
-	if remove {
-		_ = setAuditTarget(s, clientPolicy(fsm.PolicyUse{Policy: plan.Was}).Describe())
+	// A policy must be removable even if its description gets truncated.
+	if in.Remove {
+		_ = setAuditTarget(s, describeRemoved(change))
 	}
 
-	if _, err := s.Propose(ctx, plan.Command); err != nil {
+	if _, err := s.Propose(ctx, change.Edit.Command()); err != nil {
 		return client.PolicyEffect{}, err
 	}
 
-	// Where a policy's own signers end, those of a broader policy apply, and may refuse other images.
-	if len(plan.Was.Signers) > 0 && len(plan.Now.Signers) == 0 {
+	if change.MayRequireMoreSigners() {
 		propose.NoteRevocation(ctx)
 	}
-	return ps.effect(ctx, s, plan.PolicyResult, false)
+	return ps.effectOfOne(ctx, s, images.Preview{Plan: plan, Change: change})
+}
+
+// describeRemoved records the rules of a removed policy for the audit log.
+func describeRemoved(change images.PolicyChange) string {
+	return clientPolicy(fsm.PolicyUse{Policy: change.Was}).Describe()
 }
 
 // runPolicies applies the retention policies without waiting for the hourly run.
@@ -335,59 +248,83 @@ func (ps policies) runPolicies(
 func (ps policies) testPolicy(
 	ctx context.Context, s *httpguard.Session, in client.PolicyTest,
 ) (client.PolicyEffect, error) {
+	if err := ps.preparePreview(ctx, s, in.WithoutLists); err != nil {
+		return client.PolicyEffect{}, err
+	}
+
+	plan, err := ps.plan(ctx, s, client.PolicyEdit{Policy: in.Policy, Remove: in.Remove})
+	if err != nil {
+		return client.PolicyEffect{}, err
+	}
+
+	preview := images.Preview{Plan: plan, Change: plan.Changes[0], Detailed: true, WithoutLists: in.WithoutLists}
+	return ps.effectOfOne(ctx, s, preview)
+}
+
+// preparePreview waits until this node knows of the latest pulls and changes.
+func (ps policies) preparePreview(ctx context.Context, s *httpguard.Session, withoutLists []string) error {
 	// In-use lists belong to the administrators, and an owner must not be able to probe their names.
-	if len(in.WithoutLists) > 0 {
+	if len(withoutLists) > 0 {
 		if err := s.ActIn(""); err != nil {
-			return client.PolicyEffect{}, err
+			return err
 		}
 	}
 
 	ps.pulls.Gather(ctx)
-	if err := s.Wait(ctx, propose.LatestOrStale); err != nil {
-		return client.PolicyEffect{}, err
-	}
-
-	plan, err := ps.plan(ctx, s, in.Policy, in.Remove)
-	if err != nil {
-		return client.PolicyEffect{}, err
-	}
-
-	return ps.effect(ctx, s, plan.PolicyResult, true, in.WithoutLists...)
+	return s.Wait(ctx, propose.LatestOrStale)
 }
 
-// effect describes how a change of a policy affects the rules for its pattern, and the existing tags. For a dry run,
-// it also lists the tags.
-func (ps policies) effect(
-	ctx context.Context, s *httpguard.Session, change fsm.PolicyResult, dryRun bool, withoutLists ...string,
+// effectOfOne completes the effect of a plan's only change.
+func (ps policies) effectOfOne(
+	ctx context.Context, s *httpguard.Session, preview images.Preview,
 ) (client.PolicyEffect, error) {
-	before, _, err := ps.state.PoliciesWith(change.Was, change.Now.Pattern)
+	effect, err := ps.effect(ctx, s, preview)
+	if err != nil {
+		return client.PolicyEffect{}, err
+	}
+	if len(effect.Fallbacks) > 0 {
+		s.Warn(client.FallbackWarning(effect.Fallbacks...))
+	}
+
+	idle, err := ps.images.IdleRules(preview.Plan)
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
 
-	after, rules, err := ps.state.PoliciesWith(change.Now, change.Now.Pattern)
+	effect.Idle = convertAll(idle[0], clientIdleRule)
+	return effect, nil
+}
+
+// effect describes how a change of a policy affects the rules for its pattern, and the existing tags. A dry run asks
+// for a detailed preview, which also lists the tags.
+func (ps policies) effect(
+	ctx context.Context, s *httpguard.Session, preview images.Preview,
+) (client.PolicyEffect, error) {
+	change := preview.Change
+
+	before, _, err := ps.state.PoliciesWith(preview.Plan.Before, change.Now.Pattern)
+	if err != nil {
+		return client.PolicyEffect{}, err
+	}
+
+	after, rules, err := ps.state.PoliciesWith(preview.Plan.After, change.Now.Pattern)
 	if err != nil {
 		return client.PolicyEffect{}, err
 	}
 
 	// Once the change has been made, the call must succeed even if its effect on the tags can't be computed.
-	forecast, err := ps.images.Forecast(ctx, s, change.Now, dryRun, withoutLists...)
-	if err != nil && dryRun {
+	forecast, err := ps.images.Forecast(ctx, s, preview)
+	if err != nil && preview.Detailed {
 		return client.PolicyEffect{}, err
 	}
 
-	untagged, untaggedErr := ps.images.ForecastUntagged(ctx, s, change, withoutLists...)
-	if untaggedErr != nil && dryRun {
+	untagged, untaggedErr := ps.images.ForecastUntagged(ctx, s, preview)
+	if untaggedErr != nil && preview.Detailed {
 		return client.PolicyEffect{}, untaggedErr
 	}
 
 	ruleChange := compareRules(s, change.Now.Pattern, before, after)
 	setsRetention := slices.ContainsFunc(ruleChange.Began, client.Rule.IsRetention)
-
-	fallbacks := ps.mirror.Upstreams().SignedUnder(change.Now)
-	if len(fallbacks) > 0 {
-		s.Warn(client.FallbackWarning(fallbacks...))
-	}
 
 	return client.PolicyEffect{
 		RuleChange:    ruleChange,
@@ -403,39 +340,12 @@ func (ps policies) effect(
 		Results:       convertAll(forecast.Decisions, clientDecision),
 		Unsigned:      convertAll(forecast.Unsigned, clientUnsignedTag),
 		Inversions:    convertAll(forecast.Inversions, clientInversion),
-		Fallbacks:     fallbacks,
+		Fallbacks:     ps.mirror.Upstreams().SignedUnder(change.Now),
 	}, nil
 }
 
 func compareRules(s *httpguard.Session, askedAbout string, before, after []fsm.PolicyUse) client.RuleChange {
 	return client.CompareRules(convertAll(before, clientPolicy), clientPolicies(s, askedAbout, after))
-}
-
-func clientDecision(decision images.Decision) client.PolicyResult {
-	return client.PolicyResult{
-		Repository: string(decision.Repo),
-		Tag:        string(decision.Tag),
-		Pushed:     decision.Pushed,
-		Pulled:     decision.Pulled,
-		Keep:       decision.Keep,
-		Reason:     decision.Reason,
-	}
-}
-
-func clientUnsignedTag(tag images.UnsignedTag) client.UnsignedTag {
-	return client.UnsignedTag{
-		Repository:   string(tag.Image.Repo),
-		Tag:          string(tag.Image.Tag),
-		Verification: clientVerification(tag.Image.Digest, tag.Verdict, tag.Rule),
-	}
-}
-
-func clientInversion(inversion images.Inversion) client.Inversion {
-	return client.Inversion{
-		Repository: string(inversion.Repo),
-		Deleted:    string(inversion.Deleted),
-		Kept:       string(inversion.Kept),
-	}
 }
 
 // rulesAfterRename compares the policy rules that apply to a repository under its old name and under its new name, and

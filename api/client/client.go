@@ -364,6 +364,12 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Message }
 
+// IsUnknownCall reports whether a node has refused a request because its version lacks the call.
+func IsUnknownCall(err error) bool {
+	refusal, ok := errors.AsType[*Error](err)
+	return ok && refusal.Status == http.StatusNotFound && strings.HasPrefix(refusal.Message, "no such endpoint")
+}
+
 // Is makes the error match model.ErrNoQuorum if NoQuorum is set.
 func (e *Error) Is(target error) bool { return e.NoQuorum && target == model.ErrNoQuorum }
 

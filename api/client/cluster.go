@@ -91,13 +91,25 @@ type PendingUpgrade struct {
 	HoursLeft int `json:"hours_left"`
 }
 
+// StricterPolicy describes a policy whose repositories get further protections when the upgrade is finalized.
+type StricterPolicy struct {
+	// Pattern is the policy's pattern.
+	Pattern string `json:"pattern"`
+	// Rules describes the protections that begin to apply.
+	Rules []string `json:"rules"`
+	// Blocked names one image, or the repositories, that clients may no longer be able to pull. It is omitted if there
+	// is none. Otherwise the cluster doesn't finalize the upgrade by itself.
+	Blocked string `json:"blocked,omitempty"`
+}
+
 // NextStep tells an administrator how to finish the upgrade.
 func (u PendingUpgrade) NextStep() Text {
 	if u.HasOldNodes {
 		return Textf("upgrade the remaining nodes, then run `pier cluster finalize`")
 	}
 
-	return Textf("run `pier cluster finalize` to enable the new features, or the cluster does so in %d h", u.HoursLeft)
+	return Textf("run `pier cluster finalize` to enable the new features, or the cluster does so in %d h, "+
+		"unless that would block pulls", u.HoursLeft)
 }
 
 // Replication holds the cluster-wide settings for replicating layers.
@@ -484,6 +496,9 @@ var (
 	// FinalizeUpgrade enables the features of the version that all nodes run. Afterwards, the previous version can no
 	// longer open the nodes' data. The call fails with status 503 while a node runs an older version.
 	FinalizeUpgrade = Call[None, None]{Path: "/cluster/finalize"}
+
+	// ListStricterPolicies lists the policies that finalizing the upgrade makes stricter.
+	ListStricterPolicies = Call[None, []StricterPolicy]{Path: "/policies/stricter", Stability: Internal, Read: true}
 
 	// TransferLeadership makes another node the leader.
 	TransferLeadership = Call[TransferRequest, None]{

@@ -68,6 +68,7 @@ const (
 	CredentialsCheck  CheckName = "credentials"
 	InUseCheck        CheckName = "in-use"
 	PatternCheck      CheckName = "pattern"
+	PolicyCheck       CheckName = "policy"
 	QuotaCheck        CheckName = "quota"
 	SignersCheck      CheckName = "signers"
 	WebhookCheck      CheckName = "webhook"

@@ -11,9 +11,9 @@ import (
 	"pier/internal/pattern"
 )
 
-// Policy sets rules for the repositories that match a pattern. If several policies match a repository, all their quotas
-// apply. For any other rule that several of them set, the policy with the longest pattern wins. The policies of a
-// namespace can tighten those of the administrators, but never loosen them. `keep_last`, `keep_versions`,
+// Policy sets rules for the repositories that match a pattern. If several policies match a repository, their immutable
+// tags, signers, signed tags, gates, `keep_tags` and quotas all apply. Any other rule comes from the longest pattern
+// that sets it, but a namespace can only tighten the administrators' periods. `keep_last`, `keep_versions`,
 // `keep_used` and `keep_tags` form a retention rule for all tags, and `retention` holds rules for some tags. A tag that
 // a rule selects is deleted unless any rule keeps it, or it is immutable or in use. A response omits the rules that
 // aren't set. In a request, `false` or an empty `trust` removes its rule. Any other empty or zero rule is refused; name
@@ -48,13 +48,14 @@ type Policy struct {
 	Retention []RetentionRule `json:"retention,omitempty"`
 	// SparseIndexes allows pushing a multi-platform index even if the repository lacks some of its platforms.
 	SparseIndexes bool `json:"sparse_indexes,omitempty"`
-	// Signers names the signers that must all have signed an image. Until they have, only callers that may push can
-	// pull the image.
+	// Signers names the signers that must all have signed an image. Until they have, container runtimes and callers
+	// that may not push can't pull the image.
 	Signers []string `json:"signers,omitempty"`
 	// SignedTags lists tag patterns. A matching tag may point only at an image that all required signers have signed.
 	SignedTags []string `json:"signed_tags,omitempty"`
 	// ScannedTags lists tag patterns. A matching tag can be set only on an image that has a recent, complete scan
-	// without an open finding of the severity `fail_on`. It is inherited and unset together with the next four rules.
+	// without an open finding of the severity `fail_on`. It forms a gate with the next four rules, which are
+	// unset together with it.
 	ScannedTags []string `json:"scanned_tags,omitempty"`
 	// FailOn is the lowest severity that `scanned_tags` refuses: `critical`, `high`, `medium`, `low` or `unknown`.
 	FailOn string `json:"fail_on,omitempty"`
@@ -64,8 +65,12 @@ type Policy struct {
 	AllowUnknown bool `json:"allow_unknown,omitempty"`
 	// Trust lists up to 20 accounts, or `upstream:NAME`, whose VEX statements `scanned_tags` also honors.
 	Trust []string `json:"trust,omitempty"`
-	// MaxScanAge is how long a scan counts as recent, in whole hours. The default is `7d`.
+	// MaxScanAge is how long a scan counts as recent, in whole hours. The default is `7d`. A gate uses the age
+	// of its own policy, or else the shortest one of any matching policy, and at most the default.
 	MaxScanAge string `json:"max_scan_age,omitempty"`
+	// Except lists up to 100 repository names, or patterns of the form `PREFIX/**`, within `pattern`. No rule of this
+	// policy applies to them.
+	Except []string `json:"except,omitempty"`
 	// Unset names the rules to remove, spelled with hyphens, such as `keep-last`. It is used only in requests.
 	Unset []string `json:"unset,omitempty"`
 	// Used is the storage that the matching repositories occupy, in bytes.
@@ -95,9 +100,18 @@ func (p *Policy) receiveEmpty(field string) error {
 	}
 }
 
-// CheckSwitchedOff returns an error if a rule in SwitchedOff is still set by one of the policies that would apply.
+// CheckSwitchedOff returns an error if a rule in SwitchedOff is still set by one of the policies that would apply. The
+// options of other gates don't matter if the policy has a gate of its own.
 func (p Policy) CheckSwitchedOff(applied ...Policy) error {
+	hasOwnGate := slices.ContainsFunc(applied, func(other Policy) bool {
+		isOwn := other.Pattern == p.Pattern && (p.Namespace == "" || other.Namespace == p.Namespace)
+		return isOwn && len(other.ScannedTags) > 0
+	})
+
 	for _, rule := range RulesOf(applied...) {
+		if hasOwnGate && rule.Name != "sparse-indexes" {
+			continue
+		}
 		if slices.Contains(p.SwitchedOff, rule.Name) {
 			return fmt.Errorf("%s would still apply, because the policy for %s sets it; change that policy",
 				rule.Name, rule.Source())
@@ -328,6 +342,8 @@ type PolicyEffect struct {
 	Results []PolicyResult `json:"results"`
 	// Inversions lists up to 1,000 repositories in which retention deletes a higher version but keeps a lower one.
 	Inversions []Inversion `json:"inversions,omitempty"`
+	// Idle lists the retention rules that can never delete a tag after the change.
+	Idle []IdleRule `json:"idle,omitempty"`
 	// Checked is the number of evaluated tags that require signatures.
 	Checked int `json:"checked,omitempty"`
 	// Blocks is the number of tags whose image lacks a required signature.
@@ -386,7 +402,7 @@ var (
 	RunPolicies = Call[PolicyRunRequest, PolicyRun]{Path: "/policy/run", Audit: AuditAhead}
 
 	// ExplainPolicy returns the policies that match a repository, longest pattern first. Each policy includes only
-	// those of its rules that are in effect for the repository.
+	// those of its rules that are in effect for the repository. One that makes an exception for it has only `except`.
 	ExplainPolicy = Call[AppliedPoliciesRequest, []Policy]{
 		Path:  "/policy/explain",
 		Right: MayPull,

@@ -62,6 +62,9 @@ func (p *Policy) Fields() []RuleField {
 			RuleInput{"scans", "Trusted VEX authors", "Account names or upstream:NAME, separated by spaces."}},
 		{"max-scan-age", &p.MaxScanAge, Period | Limit, "how long a scan counts as recent, such as 3d (default 7d)",
 			RuleInput{"scans", "Maximum scan age", "How long a scan counts as recent. The default is 7d."}},
+
+		{"except", &p.Except, 0, "repositories to which this policy doesn't apply at all, such as 'dev/**'",
+			RuleInput{"main", "Exceptions", "Repositories to which this policy doesn't apply, such as dev/** team/scratch."}},
 	}
 }
 

@@ -78,6 +78,26 @@ func (r Rule) IsRetention() bool {
 	return slices.Contains(KeepNames, r.Name) || r.Name == "keep-aliases"
 }
 
+// IdleRule is a retention rule that can never delete a tag, because other rules protect all tags that it selects.
+type IdleRule struct {
+	PolicyKey
+	// Tags lists the tag patterns that select the rule's tags.
+	Tags []string `json:"tags"`
+	// Immutable is true if all those tags are immutable, and false if the `keep_tags` of a broader policy spares some.
+	Immutable bool `json:"immutable,omitempty"`
+}
+
+// String says that the rule is idle, and why.
+func (r IdleRule) String() string {
+	reason := "immutable"
+	if !r.Immutable {
+		reason = "immutable or kept by a broader policy's keep-tags"
+	}
+
+	return "the retention rule of " + r.Pattern + " can never delete anything, because all tags that match " +
+		strings.Join(r.Tags, " ") + " are " + reason
+}
+
 // NeedsConfirmation reports whether a change that TestPolicy has previewed deletes or blocks tags that the current
 // policies don't, or removes untagged images earlier. If the preview is incomplete, any change of the rules might.
 func (e PolicyEffect) NeedsConfirmation() bool {

@@ -23,7 +23,7 @@ var changingCalls = []any{
 	StartScrub, RotateSecret, DropSecret, AddSigner, SetSigner, RemoveSigner, AddTrustRule, RemoveTrustRule,
 	AddUpstream, SetUpstream, SyncUpstream, AcceptMove, UnblockImage, RemoveUpstream, AddUser, ChangePrincipal,
 	RemovePrincipal, AddRobot, RotateRobot, AddWebhook, SetWebhook, ReplayWebhook, PauseWebhook, ResumeWebhook,
-	RemoveWebhook, AddAllowlistEntry, RemoveAllowlistEntry,
+	RemoveWebhook, AddAllowlistEntry, RemoveAllowlistEntry, EditPolicies,
 	SetBucket, SyncBucket, PauseBucket, ResumeBucket, RemoveBucket,
 }
 
@@ -93,6 +93,11 @@ func TestAuditLogRecordsEveryField(t *testing.T) {
 	for _, call := range changingCalls {
 		target := reflect.ValueOf(call).FieldByName("Target")
 		request := target.Type().In(0)
+
+		// Each of these edits gets the record of SetPolicy or RemovePolicy.
+		if request == reflect.TypeFor[PolicyEdits]() {
+			continue
+		}
 
 		for _, field := range fieldsOf(request, request.Name()) {
 			// Try each field both alone and with all other fields set, because some are audited in only one of these cases.

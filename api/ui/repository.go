@@ -360,6 +360,16 @@ func (p repositoryPages) policy(r *http.Request, s *httpguard.Session, repo oci.
 		})
 	}
 
+	for _, rule := range rules.Spared {
+		view.Spared = append(view.Spared, html.RetentionRule{Tags: rule.Tags, KeepTags: rule.KeepTags})
+	}
+
+	for _, policy := range applied {
+		if len(policy.Except) > 0 {
+			view.Excepted = append(view.Excepted, policy.Pattern)
+		}
+	}
+
 	view.Quotas, err = p.quotasOn(s, repo, fsm.PatternsOf(repo)...)
 	return view, err
 }

@@ -37,6 +37,6 @@ func (u Upstream) isSignedUnder(policy fsm.Policy) bool {
 	}
 
 	_, coversPart := below(u.As, policy.Pattern)
-	coversAll := slices.Contains(fsm.PatternsOf(oci.Repo(u.As+"/**")), policy.Pattern)
+	coversAll := policy.Matches(oci.Repo(u.As + "/**"))
 	return coversPart || coversAll
 }

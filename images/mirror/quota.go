@@ -13,7 +13,6 @@ import (
 	"pier/fsm"
 	"pier/internal/model"
 	"pier/internal/oci"
-	"pier/internal/pattern"
 )
 
 // Mirrored content may use the part of a quota that pushes leave free. It never counts against a push (see
@@ -134,7 +133,7 @@ func (q *quotas) tryReserve(a addition) (shortfall, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	policies, _, err := q.m.cfg.State.PoliciesOf(a.repo)
+	policies, err := q.m.cfg.State.MatchingPolicies(string(a.repo))
 	if err != nil {
 		return shortfall{}, err
 	}
@@ -157,7 +156,7 @@ func (q *quotas) tryReserve(a addition) (shortfall, error) {
 func (q *quotas) reservedUnder(policy fsm.PolicyUse) int64 {
 	var total int64
 	for a := range q.reserved {
-		if pattern.Pattern(policy.Pattern).Match(string(a.repo)) && !q.isLinked(a) {
+		if policy.Matches(a.repo) && !q.isLinked(a) {
 			total += a.bytes
 		}
 	}
@@ -189,7 +188,7 @@ func (q *quotas) evict(ctx context.Context, lacking shortfall, neededFor additio
 
 	isOwnImage := q.m.evictor.imageOf(neededFor.repo, neededFor.digest)
 	want.spares = func(img candidate) bool {
-		return isOwnImage(img) || !pattern.Pattern(lacking.policy.Pattern).Match(string(img.repo.name))
+		return isOwnImage(img) || !lacking.policy.Matches(img.repo.name)
 	}
 
 	usedBefore := q.usage(lacking.policy)
@@ -207,11 +206,13 @@ func (q *quotas) evict(ctx context.Context, lacking shortfall, neededFor additio
 
 // usage returns how many bytes count against a policy's quota now.
 func (q *quotas) usage(policy fsm.PolicyUse) int64 {
-	current, _, err := q.m.cfg.State.PoliciesOf(oci.Repo(policy.Pattern))
-	if err != nil || len(current) == 0 {
-		return policy.Used
+	current, _ := q.m.cfg.State.MatchingPolicies(policy.Pattern) // After an error, nothing counts as freed.
+	for _, other := range current {
+		if other.Key() == policy.Key() {
+			return other.Used
+		}
 	}
-	return current[0].Used
+	return policy.Used
 }
 
 // topImage follows the newest references to a blob or a manifest up to the image that no index lists.

@@ -90,13 +90,13 @@ func (o *Overview) signingChecksum() (uint64, error) {
 		return 0, err
 	}
 
-	var text []byte
+	text := fmt.Appendln(nil, o.state.Level()) // The level decides how the policies combine.
 	for _, signer := range signers {
 		text = fmt.Appendln(text, signer.Name, signer.Generation)
 	}
 	for _, policy := range policies {
 		if len(policy.Signers) > 0 {
-			text = fmt.Appendln(text, policy.Key(), policy.Signers)
+			text = fmt.Appendln(text, policy.Key(), policy.Signers, policy.Except)
 		}
 	}
 	return maphash.Bytes(o.seed, text), nil

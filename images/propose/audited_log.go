@@ -24,6 +24,12 @@ func WithAuditTrail(ctx context.Context, trail AuditTrail) context.Context {
 	return context.WithValue(ctx, auditTrailKey{}, trail)
 }
 
+// AuditTrailOf returns the trail that WithAuditTrail has added to ctx, or nil.
+func AuditTrailOf(ctx context.Context) AuditTrail {
+	trail, _ := ctx.Value(auditTrailKey{}).(AuditTrail)
+	return trail
+}
+
 // AuditedLog is a Log that puts a change and its audit record into the same log entry.
 type AuditedLog struct{ Log }
 
@@ -31,8 +37,8 @@ type AuditedLog struct{ Log }
 // AuditTrail. It also does so for a change of the members while the stored data is too old to have an audit log,
 // because the migration of that data may wait for the removal of a dead member.
 func (l AuditedLog) Propose(ctx context.Context, cmd fsm.Command) (fsm.Result, error) {
-	trail, ok := ctx.Value(auditTrailKey{}).(AuditTrail)
-	if !ok {
+	trail := AuditTrailOf(ctx)
+	if trail == nil {
 		return l.Log.Propose(ctx, cmd)
 	}
 

@@ -70,11 +70,13 @@ func (r *Reader) Platforms(ctx context.Context, selected Selection) (_ []Summary
 }
 
 func (r *Reader) newWalk(ctx context.Context, selected Selection) *walk {
-	name := selected.Repo
-	if selected.Trust != nil {
-		name = cmp.Or(selected.Trust.RulesOf, name)
+	trust := cmp.Or(selected.Trust, new(Trust))
+
+	// Without rules, no finding is on an allowlist, and no scan is recent.
+	rules, err := r.state.ScanRules(cmp.Or(trust.RulesOf, selected.Repo))
+	if err == nil {
+		rules.MaxAge = cmp.Or(trust.MaxAge, rules.MaxAge)
 	}
-	rules, _ := r.state.ScanRules(name) // Without rules, no scan is recent, and no finding is on an allowlist.
 
 	return &walk{
 		reading:         r.newReading(ctx, selected.Repo),

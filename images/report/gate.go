@@ -3,6 +3,7 @@ package report
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"pier/fsm"
 	"pier/internal/oci"
@@ -22,6 +23,8 @@ type Trust struct {
 	Namespace pattern.Namespace
 	// RulesOf, unless it is empty, is the new name of the repository, whose allowlists and policies apply instead.
 	RulesOf oci.Repo
+	// MaxAge, unless it is 0, is how long a scan counts as recent, instead of the age that applies to the repository.
+	MaxAge time.Duration
 }
 
 func (t *Trust) countsScan(scan *Attached) bool {

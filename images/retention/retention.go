@@ -42,13 +42,15 @@ func keep(reason string) Decision { return Decision{Keep: true, Reason: reason} 
 // deleted if a rule selects it, unless any rule keeps it, or it is immutable, in use or an attachment. A tag
 // that begins with sha256- must be selected by a pattern that does so too.
 func Decide(repo Repository, policy fsm.Policy) []Decision {
-	rules := prepareRules(repo, policy)
+	inherited := prepareInherited(repo, policy)
+	rules := prepareRules(repo, policy, inherited)
 	decisions := make([]Decision, len(repo.Tags))
 	reasons := make(Interner[string])
 
 	// The rules count the images that they see, so they must see the newest first.
 	for _, i := range newestFirst(repo.Tags) {
 		tag := repo.Tags[i]
+		reasonToSpare := inherited.reasonToSpare(tag)
 
 		switch {
 		case !policy.HasRetention():
@@ -60,6 +62,8 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 		case policy.IsImmutable(tag.Tag):
 			// Otherwise, anyone could free such a tag for reuse by pushing enough newer images.
 			decisions[i] = keep("immutable")
+		case reasonToSpare != "":
+			decisions[i] = keep(reasonToSpare)
 		default:
 			decisions[i] = spareIfNeeded(repo, policy, tag, applyRules(repo, rules, tag))
 		}
@@ -85,7 +89,8 @@ func newestFirst(tags []Tag) []int {
 	return order
 }
 
-func prepareRules(repo Repository, policy fsm.Policy) []*ruleEvaluator {
+func prepareRules(repo Repository, policy fsm.Policy, inherited inheritedRules) []*ruleEvaluator {
+	isProtected := func(tag Tag) bool { return policy.IsImmutable(tag.Tag) || inherited.reasonToSpare(tag) != "" }
 	keepsVersions := func(rule fsm.RetentionRule) bool { return rule.KeepVersions > 0 }
 
 	var versions map[inspect.Category][]versionedTag
@@ -97,7 +102,7 @@ func prepareRules(repo Repository, policy fsm.Policy) []*ruleEvaluator {
 	for _, rule := range policy.RetentionRules() {
 		evaluator := newRuleEvaluator(rule, versions)
 		if rule.KeepAliases {
-			evaluator.findImages(policy, repo.Tags)
+			evaluator.findImages(repo.Tags, isProtected)
 		}
 
 		rules = append(rules, evaluator)

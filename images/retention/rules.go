@@ -67,8 +67,8 @@ func newRuleEvaluator(rule fsm.RetentionRule, versions map[inspect.Category][]ve
 	return e
 }
 
-// findImages prepares KeepAliases, given all tags of the repository.
-func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []Tag) {
+// findImages prepares KeepAliases, given all tags of the repository, and which of them other rules protect.
+func (e *ruleEvaluator) findImages(tags []Tag, isProtected func(Tag) bool) {
 	e.selectedImages = make(map[digest.Digest]bool)
 	e.keptFor = make(map[digest.Digest]oci.Tag)
 
@@ -76,7 +76,7 @@ func (e *ruleEvaluator) findImages(policy fsm.Policy, tags []Tag) {
 		if e.Tags.Match(string(tag.Tag)) {
 			e.selectedImages[tag.Digest] = true
 		}
-		if policy.IsImmutable(tag.Tag) || e.KeepTags.Match(string(tag.Tag)) {
+		if isProtected(tag) || e.KeepTags.Match(string(tag.Tag)) {
 			e.keptFor[tag.Digest] = max(e.keptFor[tag.Digest], tag.Tag) // The reason mustn't depend on the tags' order.
 		}
 	}

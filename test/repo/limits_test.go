@@ -57,6 +57,7 @@ var publishedLimits = map[string]map[string]string{
 		"MaxEvents":               "| Events | The latest #;",
 		"MaxReadme":               "| Description and README | … and # |",
 		"MaxLargeDocument":        "| In-use lists | … or #;",
+		"MaxPolicyEdits":          "| Policies that one file… | # |",
 		"MaxNamespacePolicies":    "| Policies | # for each team",
 		"maxNamespacePolicyBytes": "| Policies | … with # and",
 		"maxRetentionRules":       "| Policies | … and # retention rules",

@@ -13,6 +13,11 @@ import (
 // promiseTests lists the quick tests of each promise in the manual. A key is a phrase from the promise's bold text. A
 // test is named by the last element of its directory, and by its function.
 var promiseTests = map[string][]string{
+	"Protections add up": {
+		"images.TestAddingAPolicyNeverWeakensAProtection",
+		"api.TestGatesAddUpAndKeepTheirScanAges",
+		"api.TestOnlyThoseWhoManageAPolicyMakeExceptions",
+	},
 	"pull an image from any node": {
 		"promises.TestPushToAnyPullFromAny",
 	},

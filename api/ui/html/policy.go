@@ -14,7 +14,11 @@ import (
 type Policy struct {
 	// Retention is empty if no policy deletes old tags.
 	Retention []RetentionRule
+	// Spared selects the tags that broader policies keep by name, although their other retention rules don't apply.
+	Spared    []RetentionRule
 	Immutable pattern.TagList
+	// Excepted lists the patterns of the policies that make an exception for the repository.
+	Excepted []string
 
 	// Undo is the undo period.
 	Undo time.Duration

@@ -68,6 +68,8 @@ var predicates = map[string]predicate{
 	"/policy/set":           {"change", "changed", "the policy for `1`|a policy"},
 	"/policy/remove":        {"remove", "removed", "the policy for `1`|a policy"},
 	"/policy/test":          {"test", "tested", "a policy for `1`|a policy"},
+	"/policies/edit":        {"change", "changed", "several policies together"},
+	"/policies/test":        {"test", "tested", "several policies together"},
 	"/policy/run":           {"run", "ran", "the retention policies"},
 
 	"/collection/now untagged": {

@@ -84,12 +84,7 @@ func IsPermanent(err error) bool {
 }
 
 // IsVersionMismatch reports whether a node has refused a request because its version lacks the call or a field.
-func IsVersionMismatch(err error) bool {
-	refusal, ok := errors.AsType[*client.Error](err)
-	isUnknownCall := ok && refusal.Status == http.StatusNotFound && strings.HasPrefix(refusal.Message, "no such endpoint")
-
-	return isUnknownCall || isUnknownField(err)
-}
+func IsVersionMismatch(err error) bool { return client.IsUnknownCall(err) || isUnknownField(err) }
 
 // isUnknownField reports whether a node refused a request because of a field that its version doesn't have.
 func isUnknownField(err error) bool {

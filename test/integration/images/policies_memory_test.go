@@ -94,7 +94,7 @@ func TestRetentionNeedsLittleMemoryForEachTag(t *testing.T) {
 		}
 
 		check("a preview", func(ctx context.Context) {
-			f.Must(node.Images.Forecast(ctx, viewer{state: node.State.State}, policy, true))
+			f.Must(node.Images.Forecast(ctx, viewer{state: node.State.State}, previewOf(policy, true)))
 		})
 		check("a run", func(ctx context.Context) {
 			f.Must(node.Images.ApplyRetention(ctx, images.Step{Until: time.Now().Add(-time.Second)}))
@@ -111,7 +111,7 @@ func TestPreviewsTakeTurnsWithLargeRepositories(t *testing.T) {
 
 		// A brief forecast skips the repositories without retention rules.
 		preview := func(ctx context.Context, repo string) error {
-			_, err := r.all.Forecast(ctx, r.viewer, fsm.Policy{Pattern: repo, KeepLast: 1}, false)
+			_, err := r.all.Forecast(ctx, r.viewer, previewOf(fsm.Policy{Pattern: repo, KeepLast: 1}, false))
 			return err
 		}
 

@@ -101,13 +101,22 @@ func TestRetentionKeepsTagsThatAreNeededAgainDuringTheRun(t *testing.T) {
 	})
 }
 
+// previewOf asks what would happen if a policy were stored, without validating it.
+func previewOf(policy fsm.Policy, detailed bool) images.Preview {
+	return images.Preview{
+		Plan:     images.PolicyPlan{After: fsm.NewDraft(policy)},
+		Change:   images.PolicyChange{Now: policy},
+		Detailed: detailed,
+	}
+}
+
 func TestForecastCountsAllPagesOfTags(t *testing.T) {
 	withRegistry(t, func(ctx context.Context, r registry) {
 		r.pushTags("app", 1002)
 		r.advanceClock(time.Second)
 		r.push("newest")
 
-		forecast, err := r.all.Forecast(ctx, r.viewer, fsm.Policy{Pattern: "app", KeepLast: 1}, true)
+		forecast, err := r.all.Forecast(ctx, r.viewer, previewOf(fsm.Policy{Pattern: "app", KeepLast: 1}, true))
 		r.Must(forecast, err)
 		r.expectEqual(forecast.Tags, 1003)
 		r.expectEqual(forecast.Deletes, 1002)

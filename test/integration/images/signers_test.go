@@ -50,7 +50,7 @@ func TestForecastCountsDeletedAndBlockedTags(t *testing.T) {
 		r.push("1.0")
 
 		policy := fsm.Policy{Pattern: "**", KeepLast: 1, Signers: []string{"release"}}
-		forecast, err := r.all.Forecast(ctx, r.viewer, policy, true)
+		forecast, err := r.all.Forecast(ctx, r.viewer, previewOf(policy, true))
 		r.Must(forecast, err)
 
 		r.expectEqual(len(forecast.Decisions), 2)

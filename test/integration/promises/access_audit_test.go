@@ -51,6 +51,7 @@ var changingCalls = []string{
 	`/signer/set {"name":"a","keys":[KEY]}`,
 	`/signer/remove {"name":"a"}`,
 	`/policy/set {"pattern":"**","undo":"7d"}`,
+	`/policies/edit {"edits":[{"pattern":"**","undo":"8d"}]}`,
 	`/policy/run {}`,
 	`/policy/remove {"pattern":"**"}`,
 	`/in-use/set {"name":"prod","images":["team/app:1"]}`,
@@ -98,7 +99,7 @@ var callsWithoutRow = []string{
 	// These change nothing in the cluster.
 	"/access/provider/check", "/access/provider/plan", "/upstream/readers",
 	"/access/provider/test", "/access/trust/test", "/cluster/join", "/cluster/serve-stale", "/in-use/test",
-	"/policy/test", "/upstream/check", "/upstream/plan", "/upstream/test", "/webhook/test",
+	"/policy/test", "/policies/test", "/upstream/check", "/upstream/plan", "/upstream/test", "/webhook/test",
 	// These succeed only with a working upstream or certificate authority.
 	"/acme/renew", "/upstream/accept", "/upstream/sync", "/upstream/unblock",
 	// These need an S3 server; see the files bucket_*.go.

@@ -77,6 +77,8 @@ var ownerCalls = map[string][]string{
 	"GET /policy/untagged":   {`"repository":"$repo"`},
 	"POST /policy/set":       policyTemplates,
 	"POST /policy/test":      policyTemplates,
+	"POST /policies/edit":    policyEditTemplates,
+	"POST /policies/test":    policyEditTemplates,
 	"POST /policy/remove":    {policyID, `"pattern":"$pattern"`},
 	"GET /allowlist":         {``},
 	"POST /allowlist/add":    {policyID + `,"id":"CVE-1","reason":"unused","expires":"1d"`},
@@ -158,6 +160,13 @@ var policyTemplates = []string{
 	policyID + `,"scanned_tags":["never"],"fail_on":"high","max_scan_age":"1d"`,
 	policyID + `,"retention":[{"tags":["pr-*"],"keep_last":1}]`,
 	policyID + `,"unset":["undo","quota","immutable","signers","signed-tags"]`,
+	policyID + `,"keep_last":1,"except":["$repo"]`,
+}
+
+var policyEditTemplates = []string{
+	`"edits":[{` + policyID + `,"immutable":["never"],"undo":"$undo"}]`,
+	`"edits":[{"pattern":"team/sub/edited","keep_last":1},{"pattern":"$pattern","quota":$quota}]`,
+	`"edits":[{` + policyID + `,"remove":true}]`,
 }
 
 // argument holds the possible values of a placeholder in a request template: valid ones, which the namespace owner may

@@ -127,6 +127,7 @@ var policyCases = []inputCase{
 			`!keep_used=""`, `!keep_tags=[]`, `!signers=[]`, `!signed_tags=[]`, `!scanned_tags=[]`, `!fail_on=""`,
 			`!max_scan_age=""`, `!retention=[]`, `!retention.keep_last=0`, `!retention.keep_tags=[]`, `!keep_last=-1`,
 			`keep_untagged="30d"`, `keep_untagged="forever"`, `!keep_untagged=""`, `!keep_untagged="0h"`,
+			`except=["team/app"]`, `!except=[]`, `!except=["other/app"]`, `!except=["team/**"]`, `!except=["team/a*"]`,
 		}},
 	{calls: "/policy/set", request: `{"pattern":"team/**","undo":"1d"}`,
 		before: []string{`/policy/set {"pattern":"team/**","scanned_tags":["v*"],"fail_on":"high","fixable":true,` +

@@ -80,7 +80,7 @@ func changePolicy(s *cli.Session, change client.PolicyTest, verb string) error {
 		printPolicyEffect(w, change.Pattern, result)
 	})
 
-	warnInversions(s.Cmd, result.Inversions)
+	warnOfRetention(s.Cmd, result)
 	return err
 }
 

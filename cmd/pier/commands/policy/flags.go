@@ -88,9 +88,10 @@ func parseFlag(field client.RuleField, text string) error {
 
 const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n" +
 	"A list of tag patterns can have exclusions: '*,!latest' is every tag except latest.\n\n" +
-	"If several policies match a repository, each rule comes from the longest pattern that sets\n" +
-	"it. All retention rules together count as one. Quotas are the exception: every matching\n" +
-	"quota applies.\n\n" +
+	"If several policies match a repository, their protections add up: immutable tags, signers,\n" +
+	"signed tags, gates, quotas and --keep-tags. Every other rule comes from the longest pattern\n" +
+	"that sets it, with all retention rules counting as one. To take repositories out of a policy,\n" +
+	"give that policy --except.\n\n" +
 	"--keep-last, --keep-versions, --keep-used and --keep-tags define a retention rule for all tags,\n" +
 	"or with --tags for some tags. A policy can have one rule for each value of --tags. Every hour,\n" +
 	"Pier deletes the tags that a rule selects and no rule keeps. Deleted tags go to the trash, from\n" +
@@ -99,11 +100,11 @@ const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n" +
 	"--keep-untagged. Its time counts from that push or from the last pull, and is never shorter\n" +
 	"than --undo. It doesn't apply to mirrored repositories.\n\n" +
 	"The policies that an owner sets belong to the namespace. They can tighten the administrators'\n" +
-	"quota, immutable, signature, scan, undo and keep-untagged rules, but never loosen them.\n\n" +
+	"--undo, --keep-untagged and --max-scan-age, but never loosen them.\n\n" +
 	"--keep-last orders images by push time, and --keep-versions by the version number in the tag.\n" +
 	"Pre-releases such as 2.0-rc1 don't count as versions, and are kept as long as they are higher\n" +
 	"than the lowest release that is kept. A tag with an unknown suffix, such as 2.0-next.1, never\n" +
 	"displaces a release.\n\n" +
-	"--signers takes names from `pier policy signer ls`. Callers with the push permission can still pull\n" +
-	"unsigned images, because they must read an image to sign it.\n\n" +
-	"--scanned-tags needs --fail-on. It is inherited and unset together with its options."
+	"--signers takes names from `pier policy signer ls`. Tools whose account may push can still read\n" +
+	"unsigned images, because they must read an image to sign it. Container runtimes can't.\n\n" +
+	"--scanned-tags needs --fail-on. It is unset together with its options."

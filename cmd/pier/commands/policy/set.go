@@ -17,7 +17,7 @@ func newSet(s *cli.Session) *cobra.Command {
 			policyHelp,
 		Example: "  pier policy set 'ci/**' --keep-last 20 --keep-used 30d --keep-untagged 7d --undo 1d\n" +
 			"  pier policy set 'team/**' --tags 'pr-*' --keep-last 20\n" +
-			"  pier policy set '**' --immutable 'v*' --quota 500GiB",
+			"  pier policy set '**' --immutable 'v*' --quota 500GiB --except 'scratch/**'",
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return setPolicy(s, args[0], rules)

@@ -65,7 +65,7 @@ func printPreview(s *cli.Session, request client.Policy, effect client.PolicyEff
 		printUntaggedEffect(w, effect, "would")
 	})
 
-	warnInversions(s.Cmd, effect.Inversions)
+	warnOfRetention(s.Cmd, effect)
 	return err
 }
 
@@ -106,9 +106,14 @@ func ofTags(n, tags int, incomplete bool) string {
 	return fmt.Sprintf("%s %s %s", humanize.Comma(int64(n)), of, cli.Counted(tags, "tag"))
 }
 
-// warnInversions warns wherever a retention policy deletes a higher version but keeps a lower one.
-func warnInversions(cmd *cobra.Command, inversions []client.Inversion) {
-	for _, i := range inversions {
+// warnOfRetention warns of the rules that can never delete a tag, and wherever a rule deletes a higher version but
+// keeps a lower one.
+func warnOfRetention(cmd *cobra.Command, effect client.PolicyEffect) {
+	for _, rule := range effect.Idle {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", rule)
+	}
+
+	for _, i := range effect.Inversions {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the policy deletes %s:%s and keeps the lower version %s; "+
 			"--keep-versions N keeps the N highest\n", i.Repository, i.Deleted, i.Kept)
 	}
