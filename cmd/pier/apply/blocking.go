@@ -26,19 +26,6 @@ func (c *Change) noteEffect(effect client.PolicyEffect, format string, args ...a
 	c.affectsImages = c.affectsImages || effect.NeedsConfirmation()
 }
 
-// forecastBlocks notes the existing images that a change of a policy's signers blocks.
-func (p *planner) forecastBlocks(ctx context.Context, c *Change, request client.Policy) error {
-	if effect, err := p.testPolicy(ctx, request); err == nil {
-		if effect.Blocks > 0 || effect.Incomplete {
-			c.noteEffect(effect, "blocks %d of %d checked tags", effect.Blocks, effect.Checked)
-		}
-		return nil
-	}
-
-	// The cluster can't check images against a signer that it doesn't have yet.
-	return p.noteIfImages(ctx, c, request.Pattern, "blocks the existing images that lack these signatures")
-}
-
 // noteIfImages notes a loss, unless no repository matches the pattern.
 func (p *planner) noteIfImages(ctx context.Context, c *Change, pattern, loss string) error {
 	page, err := client.ListRepositories.Do(ctx, p.client, client.RepositoriesRequest{Pattern: pattern})

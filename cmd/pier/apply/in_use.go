@@ -62,14 +62,13 @@ func findChange(planned []Change, name string) *Change {
 
 // endList records that a change ends an in-use list, and how many more tags the current policies delete without it.
 func (p *planner) endList(ctx context.Context, c *Change, name string) error {
-	noChange := client.Policy{Pattern: auth.Everything}
-	before, err := p.testPolicy(ctx, noChange)
+	before, err := p.testCurrentPolicies(ctx)
 	if err != nil {
 		return err
 	}
 
 	p.endingLists = append(p.endingLists, name)
-	after, err := p.testPolicy(ctx, noChange)
+	after, err := p.testCurrentPolicies(ctx)
 	if err != nil {
 		return err
 	}
@@ -87,12 +86,7 @@ func (p *planner) endList(ctx context.Context, c *Change, name string) error {
 	return nil
 }
 
-// testPolicy forecasts the effect of a policy once the in-use lists of removed accounts have ended.
-func (p *planner) testPolicy(ctx context.Context, policy client.Policy) (client.PolicyEffect, error) {
-	// The file's robots are created before its policies, but may not exist yet.
-	for _, r := range p.file.Robots {
-		policy.Trust = missing(policy.Trust, []string{r.Name})
-	}
-
-	return client.TestPolicy.Do(ctx, p.client, client.PolicyTest{Policy: policy, WithoutLists: p.endingLists})
+// testCurrentPolicies forecasts what the current policies do once the in-use lists of removed accounts have ended.
+func (p *planner) testCurrentPolicies(ctx context.Context) (client.PolicyEffect, error) {
+	return client.TestPolicy.Do(ctx, p.client, client.PolicyTest{Pattern: auth.Everything, WithoutLists: p.endingLists})
 }

@@ -63,6 +63,8 @@ type Change struct {
 	access accessEdit
 	// interim is the step that narrows the entry first, or nil if the change needs none.
 	interim *Change
+	// includesLater is set if the calls also make the changes of the following policies, which have no calls.
+	includesLater bool
 	// needsAccessControl is set if the cluster refuses the change while access control is off.
 	needsAccessControl bool
 	// affectsImages is set if the change deletes or blocks existing images.
@@ -86,7 +88,11 @@ func (c Change) String() string {
 // that fails, without undoing the earlier ones.
 func (c Change) Run(ctx context.Context) error {
 	for _, call := range c.calls {
-		if err := call(ctx); err != nil {
+		err := call(ctx)
+		if err != nil && c.includesLater {
+			return fmt.Errorf("change the policies: %w", err)
+		}
+		if err != nil {
 			return fmt.Errorf("%s %s %s: %w", c.Action, c.Kind, c.Name, err)
 		}
 	}
@@ -145,7 +151,7 @@ func Plan(ctx context.Context, c *client.Client, file File, opts Options) ([]Cha
 	p.forecastDroppedKeys(ctx, signers.put)
 	policies := p.policies(ctx)
 	allowlist := p.allowlist()
-	upstreams := p.upstreams(ctx)
+	upstreams := p.upstreams(ctx, policies)
 	hooks := p.webhooks(ctx)
 	replication := p.replication(ctx)
 	limits := p.limits()

@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,20 +9,15 @@ import (
 	"strings"
 
 	"pier/api/client"
-	"pier/fsm"
-	"pier/internal/pattern"
 )
 
 func policyPattern(p client.Policy) string { return p.Pattern }
 
-// policies plans the changes to repository policies.
+// policies plans the changes to repository policies. The cluster previews them together, and makes them in one step.
 func (p *planner) policies(ctx context.Context) []Change {
 	signers := p.usableSigners()
-	transition := policyTransition{
-		namespace: p.Namespace,
-		before:    p.remaining(nil, p.current.Policies, policyPattern),
-		after:     p.remaining(p.file.Policies, p.current.Policies, policyPattern),
-	}
+	edits := map[string]client.PolicyEdit{}
+	var rechecks []client.PolicyEdit
 
 	planned := section[client.Policy]{
 		kind: "policy",
@@ -36,32 +30,91 @@ func (p *planner) policies(ctx context.Context) []Change {
 				return nil
 			}
 
-			if err := p.checkPolicy(policy, signers, transition.after); err != nil {
-				return err
-			}
-
-			policy, err := normalizePolicy(policy)
+			edit, err := p.editPolicy(c, old, policy, signers)
 			if err != nil {
 				return err
 			}
 
-			c.compare(old, policy)
-			if old != nil && len(c.Details) == 0 {
-				return nil
+			// Such a policy can become invalid through the change of another one.
+			if len(c.Details) == 0 && len(policy.SignedTags)+len(policy.SwitchedOff) > 0 {
+				rechecks = append(rechecks, client.PolicyEdit{
+					Pattern: policy.Pattern, Namespace: edit.Namespace, SignedTags: policy.SignedTags, SwitchedOff: policy.SwitchedOff,
+				})
 			}
-			return p.changePolicy(ctx, c, transition, policy)
+
+			edits[policy.Pattern] = edit
+			return nil
 		},
-		remove: func(c *Change, old client.Policy) error {
-			return p.changePolicy(ctx, c, transition, client.Policy{Pattern: old.Pattern})
+		remove: func(_ *Change, old client.Policy) error {
+			edits[old.Pattern] = client.PolicyEdit{Pattern: old.Pattern, Namespace: string(p.Namespace), Remove: true}
+			return nil
 		},
 	}.plan(p)
 
-	// The broadest policies change first, because the more specific ones inherit their rules.
-	all := slices.Concat(planned.put, planned.removed)
-	slices.SortStableFunc(all, func(a, b Change) int {
-		return cmp.Compare(len(strings.TrimSuffix(a.Name, "**")), len(strings.TrimSuffix(b.Name, "**")))
-	})
-	return all
+	changes := slices.Concat(planned.put, planned.removed)
+	changes = slices.DeleteFunc(changes, func(c Change) bool { return edits[c.Name].Pattern == "" })
+	slices.SortFunc(changes, func(a, b Change) int { return strings.Compare(a.Name, b.Name) })
+
+	var request client.PolicyEdits
+	for _, change := range changes {
+		request.Edits = append(request.Edits, edits[change.Name])
+	}
+
+	p.previewPolicies(ctx, changes, slices.Concat(request.Edits, rechecks))
+	p.queuePolicies(changes, request)
+	return changes
+}
+
+// editPolicy adds the details of a policy from the file to c, and returns the edit that leads to it.
+func (p *planner) editPolicy(
+	c *Change, old *client.Policy, policy client.Policy, signers map[string]client.Signer,
+) (client.PolicyEdit, error) {
+	if len(client.RulesOf(policy)) == 0 {
+		return client.PolicyEdit{}, errors.New("the policy is empty; add a rule, such as keep_last: 10")
+	}
+
+	for _, name := range policy.Signers {
+		if _, ok := signers[name]; !ok {
+			return client.PolicyEdit{}, fmt.Errorf("no signer %.80q; add it to the signers section", name)
+		}
+	}
+
+	policy, err := normalizePolicy(policy)
+	if err != nil {
+		return client.PolicyEdit{}, err
+	}
+
+	c.compare(old, policy)
+	if old == nil {
+		old = &client.Policy{}
+		for _, rule := range client.RulesOf(policy) {
+			c.Details = append(c.Details, describeRule(rule))
+		}
+	}
+
+	policy.Namespace = string(p.Namespace)
+	request := policyRequest(*old, policy)
+	c.needsAccessControl = request.NeedsAccessControl()
+	return client.PolicyEdit{Policy: request}, nil
+}
+
+// describeRule formats a rule with the name that it has in a file.
+func describeRule(rule client.Rule) string {
+	return strings.ReplaceAll(rule.Name, "-", "_") + " " + rule.Value()
+}
+
+// queuePolicies gives the first change the call that makes all of them.
+func (p *planner) queuePolicies(changes []Change, request client.PolicyEdits) {
+	switch {
+	case len(changes) == 0:
+	case len(changes) > 1:
+		changes[0].includesLater = true
+		p.queue(&changes[0], client.EditPolicies, request)
+	case request.Edits[0].Remove:
+		p.queue(&changes[0], client.RemovePolicy, request.Edits[0].Key())
+	default:
+		p.queue(&changes[0], client.SetPolicy, request.Edits[0].Policy)
+	}
 }
 
 // normalizePolicy formats the durations and the retention rules as the cluster does, so that another spelling isn't a
@@ -82,59 +135,6 @@ func normalizePolicy(policy client.Policy) (client.Policy, error) {
 	var err error
 	policy.Retention, err = normalizeRetention(policy.Retention)
 	return policy, err
-}
-
-// changePolicy plans the steps that lead to a policy's new rules. A policy without rules is removed.
-func (p *planner) changePolicy(ctx context.Context, c *Change, t policyTransition, policy client.Policy) error {
-	old := t.before[policy.Pattern]
-	old.Pattern = policy.Pattern
-
-	interim, err := t.interim(policy.Pattern)
-	if err != nil {
-		return err
-	}
-
-	policy.Namespace = string(p.Namespace)
-	interim.Namespace = policy.Namespace
-
-	request := policyRequest(old, policy)
-	if err := p.forecast(ctx, c, request); err != nil {
-		return err
-	}
-
-	if err := p.forecastOverlap(ctx, c, t, policy.Pattern); err != nil {
-		return err
-	}
-
-	before, after := t.sources(policy.Pattern, hasSigners)
-	if len(missing(after.Signers, before.Signers)) > 0 {
-		if err := p.forecastBlocks(ctx, c, request); err != nil {
-			return err
-		}
-	}
-
-	c.stage = stageOf(len(differences(old, interim)) > 0, len(differences(interim, policy)) > 0)
-	if c.stage == stageSwitch {
-		if err := checkLists(interim); err != nil {
-			return fmt.Errorf("the old and the new rules must briefly apply together; change fewer at once: %w", err)
-		}
-
-		// The interim step is never optional, because it shields the pattern while broader policies change.
-		c.stage = stageWiden
-		first := policyRequest(old, interim)
-		c.needsAccessControl = first.NeedsAccessControl()
-		p.queue(c.addInterim(), client.SetPolicy, first)
-		request = policyRequest(interim, policy)
-	}
-
-	if c.Action == actionRemove {
-		p.queue(c, client.RemovePolicy, policy.Key())
-		return nil
-	}
-
-	c.needsAccessControl = c.needsAccessControl || request.NeedsAccessControl()
-	p.queue(c, client.SetPolicy, request)
-	return nil
 }
 
 // policyRequest returns the request that turns one version of a policy into another. SetPolicy keeps the rules that a
@@ -166,88 +166,4 @@ func ruleNames(policy client.Policy) []string {
 	}
 
 	return names
-}
-
-// checkPolicy validates a policy against the signers and the policies that will exist once the file is applied.
-func (p *planner) checkPolicy(policy client.Policy, signers map[string]client.Signer, policies policySet) error {
-	if len(client.RulesOf(policy)) == 0 {
-		return errors.New("the policy is empty; add a rule, such as keep_last: 10")
-	}
-
-	for _, name := range policy.Signers {
-		if _, ok := signers[name]; !ok {
-			return fmt.Errorf("no signer %.80q; add it to the signers section", name)
-		}
-	}
-
-	gate := policies.source(policy.Pattern, hasGate)
-	sparse := policies.source(policy.Pattern, sets("sparse-indexes"))
-	if err := policy.CheckSwitchedOff(gate, sparse); err != nil {
-		return err
-	}
-
-	isImposed := slices.ContainsFunc(p.current.others.Policies, func(other client.Policy) bool {
-		return hasSigners(policySet{other.Pattern: other}.source(policy.Pattern, hasSigners))
-	})
-	if hasSignedTags(policy) && !isImposed && !hasSigners(policies.source(policy.Pattern, hasSigners)) {
-		return errors.New("signed_tags needs signers, in this policy or in one with a broader pattern")
-	}
-
-	if err := checkLists(policy); err != nil {
-		return fmt.Errorf("%w; want the pattern NAME, PREFIX/** or **, and up to 100 tag patterns such as v* per rule", err)
-	}
-
-	// The cluster checks the other lists during the forecast.
-	return pattern.NewTagList(policy.SignedTags...).CheckExclusions()
-}
-
-// checkLists validates the pattern and the lists of a policy, including those that forecast leaves out.
-func checkLists(policy client.Policy) error {
-	lists := fsm.Policy{Pattern: policy.Pattern}
-	for _, field := range policy.Fields() {
-		if _, isList := field.Value.(*[]string); isList {
-			_ = field.Store(lists.Fields()[field.Name]) // Only a period can fail.
-		}
-	}
-	return lists.Check()
-}
-
-// forecast sends a policy to the cluster as a dry run, which validates it. If the policy would delete tags or
-// untagged images, forecast adds their number to the details of the change.
-func (p *planner) forecast(ctx context.Context, c *Change, policy client.Policy) error {
-	// Leave out the signature rules, because they may name signers that the cluster doesn't have yet.
-	policy.Signers = nil
-	policy.SignedTags = nil
-
-	effect, err := p.testPolicy(ctx, policy)
-	if err != nil {
-		return err
-	}
-
-	if effect.Incomplete {
-		c.noteEffect(effect, "deletes %d of the first %d tags", effect.Deletes, effect.Tags)
-	} else if effect.Deletes > 0 {
-		c.noteEffect(effect, "deletes %d of %d tags", effect.Deletes, effect.Tags)
-	}
-
-	if loss := effect.Untagged; loss.Total() > 0 {
-		c.noteLoss("%s", describeUntaggedLoss(loss))
-	}
-
-	return nil
-}
-
-// describeUntaggedLoss counts the untagged images that a change removes earlier, and names one of them.
-func describeUntaggedLoss(loss client.UntaggedLoss) string {
-	text := fmt.Sprintf("removes untagged images (%d soon and %d later)", loss.Overdue, loss.Later)
-	if len(loss.Examples) == 0 {
-		return text
-	}
-
-	example := loss.Examples[0]
-	text += " such as " + example.Repository + "@" + example.Digest
-	if example.FormerTag != "" {
-		text += " (formerly " + example.FormerTag + ")"
-	}
-	return text
 }

@@ -14,7 +14,7 @@ import (
 func normalizeRetention(rules []client.RetentionRule) ([]client.RetentionRule, error) {
 	var normalized []client.RetentionRule
 	for _, rule := range rules {
-		if len(rule.Tags) == 0 || !hasRetention(rule.Unscoped()) {
+		if len(rule.Tags) == 0 || len(client.RulesOf(rule.Unscoped())) == 0 {
 			return nil, errors.New("each retention rule needs tags, and a field such as keep_last")
 		}
 		if _, isDuplicate := findRetentionRule(normalized, rule); isDuplicate {
@@ -63,10 +63,4 @@ func findRetentionRule(rules []client.RetentionRule, other client.RetentionRule)
 		}
 	}
 	return client.RetentionRule{}, false
-}
-
-// selectSameTags reports whether two policies have the same scoped rules, and both or neither have a rule for all tags.
-func selectSameTags(a, b client.Policy) bool {
-	isSame := func(x, y client.RetentionRule) bool { return x.String() == y.String() }
-	return hasRuleForAllTags(a) == hasRuleForAllTags(b) && slices.EqualFunc(a.Retention, b.Retention, isSame)
 }

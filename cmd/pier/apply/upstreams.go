@@ -41,8 +41,8 @@ type upstreamPlanner struct {
 	steps map[string]client.UpstreamStep
 }
 
-// upstreams plans the changes to upstream registries.
-func (p *planner) upstreams(ctx context.Context) []Change {
+// upstreams plans the changes to upstream registries, which follow the given changes to policies.
+func (p *planner) upstreams(ctx context.Context, policies []Change) []Change {
 	if p.file.Upstreams == nil {
 		return nil
 	}
@@ -70,7 +70,50 @@ func (p *planner) upstreams(ctx context.Context) []Change {
 
 	ordered := up.order(planned)
 	up.checkAtNode(ctx, ordered)
+
+	if len(policies) > 0 && policies[0].stage == stageSwitch {
+		return slices.Concat(up.restrictions(ordered), ordered)
+	}
 	return ordered
+}
+
+// restrictions returns the steps that stop the upstreams from serving what they won't serve in the end. They must run
+// before the policies for those repositories are loosened.
+func (p upstreamPlanner) restrictions(planned []Change) []Change {
+	var steps []Change
+	for _, c := range planned {
+		old, exists := p.stored.Named(c.Name)
+
+		allowed := allowedByBoth(old.Allow, p.settings[c.Name].Allow)
+		if c.Action == actionRemove {
+			allowed = []string{placeholder}
+		}
+		if !exists || slices.Equal(allowed, old.Allow) {
+			continue
+		}
+
+		settings := client.UpstreamSettings{"allow": strings.Join(allowed, " ")}
+		step := Change{Action: c.Action, Kind: c.Kind, Name: c.Name, Interim: true, stage: stageNarrow}
+		p.queue(&step, client.SetUpstream, client.UpstreamRequest{Name: c.Name, Settings: settings})
+		steps = append(steps, step)
+	}
+	return steps
+}
+
+// allowedByBoth returns an allow list that has only repositories that are in both the old and the new one.
+func allowedByBoth(old, now []string) []string {
+	allowsAll := func(list []string) bool { return len(list) == 0 || slices.Contains(list, pattern.All) }
+
+	switch both := intersection(old, now); {
+	case allowsAll(now):
+		return old
+	case allowsAll(old):
+		return now
+	case len(both) == 0:
+		return []string{placeholder}
+	default:
+		return both
+	}
 }
 
 // order sorts the changes so that a repository name passes directly from its old upstream to its new one. The longest

@@ -2,6 +2,7 @@ package promises
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -76,7 +77,7 @@ func (g *securedCluster) allowedActions(keys []string) []string {
 		note(!strings.HasSuffix(provider.OIDC.Issuer, ".invalid"), "log in at", provider.OIDC.ClientID)
 	}
 	for _, upstream := range file.Upstreams {
-		note(true, "mirror", upstream.Settings["allow"])
+		note(!strings.HasPrefix(upstream.Settings["allow"], "unfinished"), "mirror", upstream.Settings["allow"])
 	}
 
 	// Record which keys the signer "release" accepts. If that signer doesn't exist, no policy can require it, so every key
@@ -136,6 +137,59 @@ func TestApplyRemovesOldAccessBeforeGrantingNewAccess(t *testing.T) {
 	})
 }
 
+func TestApplyChangesAllPoliciesInOneLogEntry(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := enableAccessControl(t, harness.Start(t, 1), nil)
+		x := g.Nodes[0]
+
+		applyFile := func(text string) (lines []string) {
+			changes, err := g.planFile(text)
+			g.Must(err)
+
+			for _, change := range changes {
+				g.Must(change.Run(t.Context()))
+				lines = append(lines, change.String())
+			}
+			return lines
+		}
+
+		for _, tag := range []string{"v1", "v2", "v3"} {
+			g.Must(x.As(g.root.basic()).Push(harness.NewImage("team/builds", tag, 10)))
+		}
+		applyFile("policies: [{pattern: '**', immutable: [v*]}, {pattern: old, quota: 1GiB}]")
+
+		// Neither the first change nor the last one deletes a tag by itself.
+		got := applyFile("policies: [{pattern: '**', immutable: [v1]}, {pattern: team/builds, keep_last: 1, undo: 48h}]")
+		want := []string{
+			`~ policy **: immutable ["v*"] → ["v1"]`,
+			"- policy old",
+			"+ policy team/builds: undo 2d, keep_last 1, deletes 1 of 3 tags",
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("the changes = %q, want %q", got, want)
+		}
+
+		policies, err := x.State().Policies()
+		g.Must(err)
+		if len(policies) != 2 || policies[0].Generation != policies[1].Generation {
+			t.Errorf("the policies = %+v, want two that one log entry has changed", policies)
+		}
+
+		page, err := client.ReadAudit.Do(t.Context(), x.Control(), client.AuditRequest{})
+		g.Must(err)
+
+		var recorded []string
+		for _, line := range page.Lines {
+			recorded = append(recorded, fmt.Sprint(path.Base(line.Action), " ", line.Target, " in ", line.Namespace))
+		}
+		for _, line := range []string{"set team/builds (undo 2d, keep-last 1) in team", "remove old (quota 1.0 GiB) in "} {
+			if !slices.Contains(recorded, line) {
+				t.Errorf("the audit log has %q, want the line %q", recorded, line)
+			}
+		}
+	})
+}
+
 func TestApplyRejectsInvalidChangesWhilePlanning(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := enableAccessControl(t, harness.Start(t, 1), nil)
@@ -152,9 +206,9 @@ func TestApplyRejectsInvalidChangesWhilePlanning(t *testing.T) {
 		badTags := "signers: [" + signers[0] + "]\npolicies: [{pattern: a, signers: [s0], signed_tags: ['[']}]"
 
 		for want, file := range map[string]string{
-			"was not removed":            "upstreams: []",
-			"at most 100":                "signers: [" + strings.Join(signers, ", ") + "]",
-			fsm.ErrPolicyInvalid.Error(): badTags,
+			"was not removed": "upstreams: []",
+			"at most 100":     "signers: [" + strings.Join(signers, ", ") + "]",
+			"tag pattern":     badTags,
 		} {
 			if _, err := g.planFile(file); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("planning an invalid file: got %v, want an error with %q", err, want)

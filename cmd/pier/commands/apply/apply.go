@@ -27,8 +27,9 @@ const applyHelp = "The file can have the sections replication, limits, robots, g
 	"A file holds either the administrators' entries or, with --namespace, the robots, grants, trust\n" +
 	"rules, policies, signers, webhooks and repository descriptions of one namespace. Other entries are\n" +
 	"neither exported nor pruned. The files of a directory must not depend on each other's changes.\n\n" +
-	"The command validates the whole file first, and then makes the changes one at a time. It\n" +
-	"narrows access before it widens it. If a change fails, run the command again for the rest.\n\n" +
+	"The command validates the whole file first, and then makes the changes one at a time, except that\n" +
+	"all policies of a file change together. It narrows access before it widens it. If a change fails,\n" +
+	"run the command again for the rest.\n\n" +
 	"The command asks first if a change removes an entry, or deletes, blocks or publishes existing images.\n\n" +
 	"The exit code is 0 on success, 1 on failure, and 3 if --dry-run finds differences."
 
