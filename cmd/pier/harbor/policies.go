@@ -14,9 +14,10 @@ import (
 	"pier/internal/pattern"
 )
 
-// Harbor combines all rules that select a repository, whereas in Pier the narrowest policy wins. The translation
-// therefore divides a project into scopes, which are the patterns **, PREFIX/** and NAME within it, and gives each
-// scope all rules that apply there. A selector such as app-* has no scope, so each existing repository is one as well.
+// Harbor's rules can exclude repositories, and its retention rules all combine, whereas in Pier the narrowest ones win.
+// The translation therefore divides a project into scopes, which are the patterns **, PREFIX/** and NAME within it, and
+// gives each scope all rules that apply there. A selector such as app-* has no scope, so each existing repository is
+// one as well.
 
 // addPolicies translates a project's rules for immutability and retention.
 func addPolicies(file *apply.File, repositories []repository, immutability []rule, retention retentionPolicy) {
@@ -34,6 +35,7 @@ func addPolicies(file *apply.File, repositories []repository, immutability []rul
 
 	// In this order, a scope comes after those that contain it.
 	effective := map[string]client.Policy{}
+	differing := 0
 	for _, scope := range sortedSet(scopes) {
 		full := file.Namespace + "/" + scope
 		if (fsm.Policy{Pattern: full}).Check() != nil {
@@ -50,22 +52,23 @@ func addPolicies(file *apply.File, repositories []repository, immutability []rul
 		policy := client.Policy{Immutable: immutableTags(file, scope, immutability)}
 		policy.Retention = retentionRules(file, scope, retention)
 		policy.KeepUntagged = keepUntagged(file, scope, retention)
-		if err := checkCost(override(full, policy, inherited)); err != nil && policy.Retention != nil {
+		if err := checkCost(full, policy); err != nil && policy.Retention != nil {
 			omit(file, "the retention of %q, because %v", full, err)
 			policy.Retention = nil
 		}
-		if err := checkCost(override(full, policy, inherited)); err != nil {
+		if err := checkCost(full, policy); err != nil {
 			omit(file, "the exact immutable tags of %q, so that all are protected, because %v", full, err)
 			policy.Immutable = []string{"*"}
 		}
 
 		effective[full] = policy
 		if !reflect.DeepEqual(policy, inherited) {
-			file.Policies = append(file.Policies, override(full, policy, inherited))
+			addPolicy(file, full, policy, inherited)
+			differing++
 		}
 	}
 
-	if len(file.Policies) > fsm.MaxNamespacePolicies && len(repositories) > 0 {
+	if differing > fsm.MaxNamespacePolicies && len(repositories) > 0 {
 		omit(file, "the policies for single repositories, because there are too many; all count as new repositories")
 		file.Policies = nil
 		addPolicies(file, nil, immutability, retention)
@@ -73,29 +76,43 @@ func addPolicies(file *apply.File, repositories []repository, immutability []rul
 }
 
 // checkCost returns an error if a policy exceeds the limits for teams.
-func checkCost(policy client.Policy) error {
+func checkCost(scope string, policy client.Policy) error {
 	patterns := slices.Concat(policy.Immutable, policy.KeepTags)
 	for _, r := range policy.Retention {
 		patterns = slices.Concat(patterns, r.Tags, r.KeepTags)
 	}
 
-	combined := fsm.Policy{Namespace: pattern.TopLevel(policy.Pattern), Immutable: pattern.NewTagList(patterns...)}
+	combined := fsm.Policy{Namespace: pattern.TopLevel(scope), Immutable: pattern.NewTagList(patterns...)}
 	return images.CheckPolicyCost(combined)
 }
 
-// override completes a policy. An empty rule would be inherited, so it becomes one that has no effect.
-func override(scope string, policy, inherited client.Policy) client.Policy {
+// addPolicy gives a scope its rules. If it would inherit one that it must not have, the broader policies make an
+// exception for it.
+func addPolicy(file *apply.File, scope string, policy, inherited client.Policy) {
+	if !includes(policy, inherited) {
+		for i, broader := range file.Policies {
+			if (fsm.Policy{Pattern: broader.Pattern, Except: broader.Except}).Matches(oci.Repo(scope)) {
+				file.Policies[i].Except = append(broader.Except, scope)
+			}
+		}
+	}
+
 	policy.Pattern = scope
-	if policy.Immutable == nil && inherited.Immutable != nil {
-		policy.Immutable = []string{"_no-tag-is-immutable"}
+	if len(client.RulesOf(policy)) > 0 {
+		file.Policies = append(file.Policies, policy)
 	}
-	if policy.Retention == nil && inherited.Retention != nil {
-		policy.KeepTags = []string{"*"}
+}
+
+// includes reports whether a policy repeats or replaces every rule of a broader one.
+func includes(policy, broader client.Policy) bool {
+	isLost := func(rule client.RetentionRule) bool {
+		isSame := func(own client.RetentionRule) bool { return reflect.DeepEqual(own, rule) }
+		return policy.Retention == nil || (len(rule.KeepTags) > 0 && !slices.ContainsFunc(policy.Retention, isSame))
 	}
-	if policy.KeepUntagged == "" && inherited.KeepUntagged != "" {
-		policy.KeepUntagged = client.Forever
-	}
-	return policy
+
+	return pattern.NewTagList(policy.Immutable...).Covers(pattern.NewTagList(broader.Immutable...)) &&
+		(policy.KeepUntagged != "" || broader.KeepUntagged == "") &&
+		!slices.ContainsFunc(broader.Retention, isLost)
 }
 
 // String names a rule in comments.

@@ -196,7 +196,7 @@ func TestUntaggedImagesGoOnlyWhereHarborDeletesThem(t *testing.T) {
 			[]string{"p/** 60d"},
 		},
 		"a repository is exempt": {
-			[]rule{onlyTagged, retain("always", 1, "matches", with, "app")}, []string{"p/** 1h", "p/app forever"},
+			[]rule{onlyTagged, retain("always", 1, "matches", with, "app")}, []string{"p/** 1h p/app"},
 		},
 		"other repositories have no rule": {
 			[]rule{retain("latestPushedK", 5, "matches", without, "ap*")}, []string{"p/app 1h"},
@@ -212,14 +212,15 @@ func TestUntaggedImagesGoOnlyWhereHarborDeletesThem(t *testing.T) {
 			var got, want []string
 			for _, translated := range file.Policies {
 				if translated.KeepUntagged != "" {
-					got = append(got, translated.Pattern+" "+translated.KeepUntagged)
+					words := append([]string{translated.Pattern, translated.KeepUntagged}, translated.Except...)
+					got = append(got, strings.Join(words, " "))
 				}
 			}
 			if cron != "" {
 				want = test.want
 			}
 			if !slices.Equal(got, want) {
-				t.Errorf("%s, with the schedule %q: keep_untagged = %q, want %q", name, cron, got, want)
+				t.Errorf("%s, with the schedule %q: keep_untagged and exceptions = %q, want %q", name, cron, got, want)
 			}
 		}
 	}
