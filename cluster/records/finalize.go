@@ -18,8 +18,8 @@ import (
 const rollbackHours = 7*24 + 1
 
 // FinalizeWhenDue migrates older data as soon as all members can follow, and finalizes a pending upgrade once all nodes
-// have run the new version for seven days. It acts only on the leader, runs until ctx is canceled, and always returns
-// nil.
+// have run the new version for seven days, unless that would block a pull. It acts only on the leader, runs until ctx
+// is canceled, and always returns nil.
 func (r Records) FinalizeWhenDue(ctx context.Context) error {
 	for wait.Sleep(ctx, r.checkInterval()) == nil {
 		var err error
@@ -51,8 +51,9 @@ func (r Records) advanceUpgrade(ctx context.Context) error {
 }
 
 // advanceLevel schedules the finalization of a pending upgrade, postpones it while a node is recorded with an older
-// version, and carries it out when it is due. A new cluster has no version to go back to, so it is due at once. Older
-// data doesn't wait for that time, but moves to fsm.MinLevel, which the previous release can still open.
+// version or while it would block a pull, and carries it out when it is due. A new cluster has no version to go back
+// to, so it is due at once. Older data doesn't wait for that time, but moves to fsm.MinLevel, which the previous
+// release can still open.
 func (r Records) advanceLevel(ctx context.Context) error {
 	if r.State.Level() >= r.Level {
 		return nil
@@ -72,6 +73,8 @@ func (r Records) advanceLevel(ctx context.Context) error {
 		due = upgrade.Hour
 	case upgrade.HasOldNodes || !upgrade.IsScheduled:
 		due = upgrade.Hour + rollbackHours
+	case upgrade.Hour >= due && r.BlocksPulls(ctx):
+		due = upgrade.Hour + 1
 	}
 
 	switch {
@@ -115,10 +118,17 @@ func (r Records) proposeWhile(ctx context.Context, upgrade fsm.Upgrade, cmd fsm.
 		}
 
 		current, err := r.State.Upgrade(r.Level)
-		if err == nil && current != upgrade {
+		if err != nil {
+			return err
+		}
+
+		// A policy or an image that was added in the meantime may be in the way.
+		finalize, isFinalize := cmd.(fsm.Finalize)
+		endsRollback := isFinalize && finalize.To > fsm.MinLevel
+		if current != upgrade || (endsRollback && r.BlocksPulls(late.WithoutChecks(ctx))) {
 			return errUpgradeChanged
 		}
-		return err
+		return nil
 	}
 
 	_, err := r.Log.Propose(late.WithCheck(ctx, time.Now(), confirm), cmd)

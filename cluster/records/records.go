@@ -36,13 +36,28 @@ type Records struct {
 	DefaultCapacity bool
 	// Booted is called after this node's start has been recorded. If it fails, Boot returns its error.
 	Booted func(context.Context) error
+	// BlocksPulls reports whether finalizing the upgrade would block a pull. The cluster then doesn't do so by itself.
+	// It must return true if ctx ends before it has found out.
+	BlocksPulls func(context.Context) bool
 	// Outcomes receives the results of the background work. It may be nil.
 	Outcomes *outcome.Tracker
 }
 
+// bootCheckTimeout limits how long Records.BlocksPulls delays the start of a node.
+const bootCheckTimeout = 2 * time.Second
+
 // Boot records that this node has started, and then calls r.Booted. It returns cluster.ErrOutdatedDisk if the state
 // already has a later start of this node.
 func (r Records) Boot(ctx context.Context, node model.Node) error {
+	// Checking the images can take long, and need other nodes. FinalizeWhenDue has the time for that.
+	blocksPulls := r.BlocksPulls
+	r.BlocksPulls = func(ctx context.Context) bool {
+		ctx, cancel := context.WithTimeout(ctx, bootCheckTimeout)
+		defer cancel()
+
+		return blocksPulls(ctx)
+	}
+
 	// BootNode erases the evidence that the cluster is new, or that this node ran an older version until now. A node
 	// that can't catch up, as on a full disk, must still be able to start.
 	upgradeErr := r.advanceUpgrade(ctx)

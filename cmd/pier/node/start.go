@@ -49,6 +49,7 @@ func (p *parts) open(ctx context.Context, n *Node) error {
 		Level:           cmp.Or(p.opts.Level, fsm.Level),
 		DefaultCapacity: !p.cfg.Capacity.Explicit,
 		Booted:          p.dropFormerState,
+		BlocksPulls:     func(ctx context.Context) bool { return p.images.FinalizationBlocksPulls(ctx) },
 		Outcomes:        &p.outcomes,
 
 		PredatesReplication: p.state.PredatesReplication(),

@@ -144,6 +144,7 @@ func TestLateFinalizationNoticesARollback(t *testing.T) {
 		})
 
 		nodes := records.Records{State: node.State.State, Log: log, Level: nextLevel}
+		nodes.BlocksPulls = func(context.Context) bool { return false }
 		nodes.Booted = func(context.Context) error { return nil }
 		f.Must(nil, nodes.Boot(t.Context(), model.Node{ID: "this", Epoch: 1}))
 
