@@ -130,7 +130,11 @@ var bugs = []bug{
 		{"images/inspect/categories.go", "return oci.TypeBuildCacheConfig", `return ""`},
 	}},
 	{"owner-overrides-the-administrators", []edit{
-		{"fsm/policies_layers.go", "if specific.Namespace != p.Namespace {", "if false {"},
+		{"fsm/legacy_policies.go", "if specific.Namespace == policy.Namespace {", "if true {"},
+		{"fsm/policies_queries.go", "if draft.IsFinalized || storedLevel(tx) >= levelLeases {", "if false {"},
+	}},
+	{"narrower-policy-replaces-protections", []edit{
+		{"fsm/policies_queries.go", "if draft.IsFinalized || storedLevel(tx) >= levelLeases {", "if false {"},
 	}},
 	{"change-is-proposed-without-its-record", []edit{
 		{"images/propose/audited_log.go", "fsm.Audited{Record: record, Command: cmd}", "cmd"},

@@ -35,6 +35,8 @@
 //   - A tagged platform stays signed after the undo period of its build.
 //   - Retention deletes exactly the tags that an independent model expects, and no fault lets the owner of a namespace
 //     act outside it.
+//   - From the finalization on, a narrower policy lifts no protection of a broader one, whereas an exception does.
+//     Policies that are set together take effect together.
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
 //   - The webhook announces each new finding in an acknowledged report, and none that is on the allowlist.
 //   - An export to another registry delivers no outdated image, and is complete if it says so.

@@ -41,7 +41,8 @@ var operations = []operation{
 	{"grant", 2, toggleGrant},
 	{"webhook-outage", 2, failReceiver},
 
-	// The following operations are defined in retention_test.go and owners_test.go.
+	// The following operations are defined in stacked_policies_test.go, retention_test.go and owners_test.go.
+	{"stacked-policies", 3, stackPolicies},
 	{"scoped-retention", 4, applyScopedRetention},
 	{"team-robots", 2, changeTeamRobots},
 	{"namespaces", 2, addAndRemoveNamespace},

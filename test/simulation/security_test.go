@@ -230,6 +230,10 @@ func requireSignatures(s *simulation) bool {
 	tester, key := s.newName("tester"), pick(s, []func() cosign.Key{cosign.NewKey, cosign.NewRSAKey})()
 	mustCall(s, client.AddSigner, client.Signer{Name: tester, Keys: []string{key.Public()}})
 	policy := client.Policy{Pattern: repo, Signers: []string{"vendor", tester}, SignedTags: []string{"stable"}}
+	if s.addsUp() && s.oneIn(2) {
+		mustCall(s, client.SetPolicy, client.Policy{Pattern: "ruled/releases/**", Signers: []string{"vendor"}})
+		policy.Signers = []string{tester}
+	}
 	mustCall(s, client.SetPolicy, policy)
 
 	signed, unsigned := s.pushUntracked(repo, "signed"), s.pushUntracked(repo, "unsigned")
@@ -238,8 +242,9 @@ func requireSignatures(s *simulation) bool {
 	sign := pick(s, []func(cosign.Key, digest.Digest) cosign.Artifact{
 		cosign.Key.Sign, cosign.Key.SignWithTag, cosign.Key.SignWithReferrer,
 	})
-	s.attach(via, repo, s.hub.key.Sign(signed.Digest))
 	s.attach(via, repo, sign(key, signed.Digest))
+	checkBlocked(signed, "the vendor hasn't signed the image")
+	s.attach(via, repo, s.hub.key.Sign(signed.Digest))
 	s.rebuild(via, signed)
 	s.must("pull a signed image", guest.Pull(signed))
 
