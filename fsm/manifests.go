@@ -63,6 +63,8 @@ type PutManifest struct {
 	Pushed uint64
 	// Findings is set if the manifest holds a scan report with new findings. It is recorded as an EventVulnerable.
 	Findings *NewFindings `level:"5"`
+	// Restored says that the tags come from a backup. If Pushed is set, those that change count as restored.
+	Restored bool `level:"6"`
 }
 
 // Condition is a precondition for changing a tag. The zero value allows every change.
@@ -127,7 +129,7 @@ func (cmd PutManifest) store(c *change, o storeOptions) (PutManifestResult, erro
 	if cmd.Pushed == 0 || len(cmd.Tags) == 0 {
 		c.tagOrLease(repo, h, cmd.Tags, c.now)
 	} else {
-		c.setOldTags(repo, h, cmd.Tags, cmd.Pushed)
+		cmd.setOldTags(c, repo, h)
 	}
 	c.noteStored(manifestItem(repo, h), cmd.Tags)
 	c.notePush(repo)
@@ -234,15 +236,19 @@ func (c *change) tagOrLease(repo repoID, h hash, tags []oci.Tag, pushed uint64) 
 
 // setOldTags points tags at a manifest and backdates them to their original push time, but never to before a tag's
 // previous push. It skips tags that already point at the manifest.
-func (c *change) setOldTags(repo repoID, h hash, tags []oci.Tag, pushed uint64) {
-	for _, tag := range tags {
+func (cmd PutManifest) setOldTags(c *change, repo repoID, h hash) {
+	for _, tag := range cmd.Tags {
 		position, current := c.tag(repo, tag)
 		if current == h {
 			continue
 		}
 
-		backdated := max(pushed, position.time())
+		backdated := max(cmd.Pushed, position.time())
 		c.moveTag(repo, tag, h, min(backdated, c.now))
+
+		if cmd.Restored {
+			c.markRestored(repo, tag)
+		}
 	}
 }
 

@@ -24,6 +24,9 @@ type repoRecord struct {
 	Purging                bool   // whether a sweep has started to remove the deleted repository
 	Restored               uint32 // cluster hour in which the repository was last restored
 	Upstream               string // name of the upstream that the repository mirrors, if any
+
+	// RestoredIndex is the log index at which the repository was last restored.
+	RestoredIndex uint64 `level:"6"`
 }
 
 func (r repoRecord) isEmpty() bool { return r.Manifests+r.Tags+r.Links+r.Trash == 0 }

@@ -174,6 +174,11 @@ func (h *fullHistory) deleteAndRestore(put PutManifest) {
 		restore.Pushed = 9e11
 		restore.Body = put.Body
 	}
+	restore.Rollback = restore.Replace && h.oneIn(2)
+
+	fromBackup := put
+	fromBackup.Pushed = 9e11
+	fromBackup.Restored = true
 
 	h.sendSome(
 		DeleteTags{Repo: h.repo, Tags: tags, Force: h.oneIn(2)},
@@ -181,6 +186,7 @@ func (h *fullHistory) deleteAndRestore(put PutManifest) {
 		DeleteManifest{Repo: h.repo, Digest: put.Digest, Force: h.oneIn(2)},
 		DeleteBlob{Repo: h.repo, Digest: blobDigest(h.rnd.IntN(8)), Since: h.rnd.Uint64N(2)},
 		one[Command](h.history, restore, UndeleteManifest{Restore: restore}, Purge{Repo: h.repo, Digest: put.Digest}),
+		fromBackup,
 	)
 }
 

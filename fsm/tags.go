@@ -28,7 +28,13 @@ type move struct {
 	By              string
 	MediaType       string
 	Size, ImageSize int64
-	Returned        bool
+	// Returned is true for a restore or a rollback. Below level 6, it is true for every move by RestoreManifest.
+	Returned bool
+
+	// Restored is the first cluster hour that began after the tag was restored or rolled back, or 0 if it wasn't.
+	Restored uint32 `level:"6"`
+	// Rollback is true if the tag was rolled back to an image of its history.
+	Rollback bool `level:"6"`
 }
 
 // sortKey is the position of a tag in TagsByTime. It consists of the time of the tag's last push and the log index of
@@ -102,6 +108,10 @@ func (c *change) renewTag(repo repoID, tag oci.Tag, h hash, position sortKey) {
 	var lastMove move
 	if !c.getRecord(tableHistory, oldKey, &lastMove) {
 		return
+	}
+	if storedLevel(c.tx) >= levelLeases {
+		// The tag's new position will no longer show that it was restored with its repository.
+		lastMove.Restored = max(lastMove.Restored, restoredWith(c.peekRepo(repo), position, lastMove))
 	}
 	lastMove.Hour = c.hour
 	lastMove.Pushed = c.now
@@ -346,7 +356,8 @@ type Move struct {
 	MediaType string
 	Size      int64 // size of the manifest itself, in bytes
 	ImageSize int64 // size of the manifest and everything that it references, in bytes
-	Returned  bool  // whether the tag was moved by RestoreManifest, as in a rollback, rather than by a push
+	Returned  bool  // whether the tag was restored or rolled back; below level 6, whether RestoreManifest moved it
+	Rollback  bool  // whether the tag was rolled back to an image of its history; always false below level 6
 }
 
 func (m move) public() Move {
@@ -358,6 +369,7 @@ func (m move) public() Move {
 		Size:      m.Size,
 		ImageSize: m.ImageSize,
 		Returned:  m.Returned,
+		Rollback:  m.Rollback,
 	}
 }
 
@@ -372,6 +384,10 @@ type TagInfo struct {
 	// Unused counts the whole hours since the tag was last pushed or pulled, or since its repository was restored. Only
 	// the hours in which the cluster was running count, so a wrong clock can't make an image look old.
 	Unused uint32
+	// IsRestored reports whether the tag was restored or rolled back to its image, alone or with its repository.
+	// SinceRestore then counts the whole hours since that happened, in the same way as Unused.
+	IsRestored   bool
+	SinceRestore uint32
 	// Rank is an opaque key that puts the most recently pushed tag first, even if a clock was wrong.
 	Rank string
 }
@@ -404,7 +420,7 @@ func (s *State) TagsByTime(name oci.Repo, after string, limit int) (tags []TagIn
 			position := sortKey(k[:sortKeyBytes])
 			tag := oci.Tag(k[sortKeyBytes:])
 
-			info, err := readTagInfo(tx, repo, tag, position, rec.Restored, hour)
+			info, err := readTagInfo(tx, repo, tag, position, rec, hour)
 			if err != nil {
 				return err
 			}
@@ -434,13 +450,14 @@ func (s *State) StatTag(name oci.Repo, tag oci.Tag) (TagInfo, error) {
 		if err != nil {
 			return TagInfo{}, err
 		}
-		return readTagInfo(tx, repo, tag, position, rec.Restored, readHour(tx))
+		return readTagInfo(tx, repo, tag, position, rec, readHour(tx))
 	})
 }
 
-// readTagInfo describes an existing tag. restored is the cluster hour in which the repository was last restored, and
-// hour is the current one.
-func readTagInfo(tx *bolt.Tx, repo repoID, tag oci.Tag, position sortKey, restored, hour uint32) (TagInfo, error) {
+// readTagInfo describes an existing tag. rec is the record of its repository, and hour is the current cluster hour.
+func readTagInfo(
+	tx *bolt.Tx, repo repoID, tag oci.Tag, position sortKey, rec repoRecord, hour uint32,
+) (TagInfo, error) {
 	var lastMove move
 	record := tx.Bucket(tableHistory).Get(repo.key(position.historyKey(tag)))
 	if err := decode(record, &lastMove); err != nil {
@@ -450,12 +467,21 @@ func readTagInfo(tx *bolt.Tx, repo repoID, tag oci.Tag, position sortKey, restor
 	info := TagInfo{Tag: tag, Move: lastMove.public(), Pushed: FromMillis(lastMove.Pushed), Rank: string(position)}
 
 	// A push or a restore may have happened at the very end of its hour.
-	lastUsed := max(lastMove.Hour, restored) + 1
+	lastUsed := max(lastMove.Hour, rec.Restored) + 1
 	if lastPull := tx.Bucket(tablePulls).Get(repo.key(string(lastMove.Digest))); lastPull != nil {
 		info.Pulled = FromMillis(pullTime(lastPull))
 		lastUsed = max(lastUsed, pullHour(lastPull)+pullHours)
 	}
 	info.Unused = hour - min(lastUsed, hour)
+
+	restored, err := restoredAlone(tx, repo, tag, lastMove)
+	if err != nil {
+		return TagInfo{}, err
+	}
+	if restored = max(restored, restoredWith(rec, position, lastMove)); restored != 0 {
+		info.IsRestored = true
+		info.SinceRestore = hour - min(restored, hour)
+	}
 
 	return info, nil
 }

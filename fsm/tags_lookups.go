@@ -64,7 +64,7 @@ func (s *State) MatchingTags(name oci.Repo, glob, from string, limit int) (tags 
 		var matches []storedTag
 		matches, next = scanTags(tx, repo, glob, from, limit)
 		for _, tag := range matches {
-			info, err := readTagInfo(tx, repo, tag.name, tag.position, rec.Restored, hour)
+			info, err := readTagInfo(tx, repo, tag.name, tag.position, rec, hour)
 			if err != nil {
 				return err
 			}

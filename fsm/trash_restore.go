@@ -50,6 +50,9 @@ func (cmd RestoreRepository) apply(c *change) (Result, error) {
 	rec.Deleted = 0
 	rec.DeletedBy = ""
 	rec.Restored = c.hour
+	if storedLevel(c.tx) >= levelLeases {
+		rec.RestoredIndex = c.index
+	}
 
 	c.counts.Repositories++
 	c.counts.Manifests += rec.Manifests
@@ -124,6 +127,8 @@ type RestoreManifest struct {
 	// Body is the manifest as returned by State.DeletedBody. If it is empty, each node reads the manifest from its own
 	// trash, and stops if its copy is damaged.
 	Body []byte
+	// Rollback says that the tags return to an earlier image, rather than move on. They count as restored.
+	Rollback bool `level:"6"`
 }
 
 func (cmd RestoreManifest) apply(c *change) (Result, error) {
@@ -134,7 +139,11 @@ func (cmd RestoreManifest) apply(c *change) (Result, error) {
 		return nil, err
 	}
 
-	if !exists(c.tx, manifestItem(repo, h)) {
+	// A deleted tag whose name is taken comes back under a new name, with its original push time.
+	isDeleted := !exists(c.tx, manifestItem(repo, h))
+	comesFromTrash := isDeleted || (cmd.Pushed != 0 && hasTag(c.tx, repo.trash(), h))
+
+	if isDeleted {
 		if err := c.restoreManifest(repo, h, cmd.Body); err != nil {
 			return nil, err
 		}
@@ -144,7 +153,7 @@ func (cmd RestoreManifest) apply(c *change) (Result, error) {
 		c.tagOrLease(repo, h, nil, c.now)
 	}
 	for _, tag := range cmd.Tags {
-		c.restoreTag(repo, tag, h, cmd.Pushed)
+		cmd.setTag(c, repo, tag, comesFromTrash)
 	}
 	c.noteStored(manifestItem(repo, h), cmd.Tags)
 
@@ -176,42 +185,40 @@ func (cmd RestoreManifest) checkTags(c *change, repo repoID, h hash) error {
 	return c.quotas.checkNewTags(cmd.Repo, repo, cmd.Tags)
 }
 
-// restoreTag points a tag at the manifest h, and removes the matching deleted tag from the trash. pushed has the same
-// meaning as RestoreManifest.Pushed.
-func (c *change) restoreTag(repo repoID, tag oci.Tag, h hash, pushed uint64) {
+// setTag points a tag at the command's manifest, and removes the matching deleted tag from the trash. comesFromTrash
+// says that a new tag counts as restored whatever its name is.
+func (cmd RestoreManifest) setTag(c *change, repo repoID, tag oci.Tag, comesFromTrash bool) {
+	h := hashOf(cmd.Digest)
 	_, trashed := c.tag(repo.trash(), tag)
 	_, previous := c.tag(repo, tag)
 
+	pushed := cmd.Pushed
 	if trashed == h && previous == "" {
 		pushed = cmp.Or(pushed, c.pushedAt(repo.trash(), tag))
+		comesFromTrash = true
 	}
 	if pushed == 0 || pushed > c.now {
 		pushed = c.now
 	}
 
+	// While a quota is full, the move replaces the earlier entry for its image.
+	returnsToHistory := cmd.Rollback && c.findMove(repo, tag, h) != nil
 	c.moveTag(repo, tag, h, pushed)
 
-	if previous != h {
-		c.markReturned(repo, tag)
+	knowsRestores := storedLevel(c.tx) >= levelLeases
+	isRestored := cmd.Rollback || (comesFromTrash && previous == "")
+	if isRestored && knowsRestores {
+		c.markRestored(repo, tag)
 	}
+	if previous != h && (isRestored || !knowsRestores) {
+		c.updateLastMove(repo, tag, func(lastMove *move) {
+			lastMove.Returned = true
+			lastMove.Rollback = returnsToHistory
+		})
+	}
+
 	if trashed == h {
 		c.dropTrashedTag(repo, tag)
-	}
-}
-
-// markReturned records that a tag's last move was a restore or a rollback rather than a push. The next rollback can
-// then go further back in the history instead of undoing this move.
-func (c *change) markReturned(repo repoID, tag oci.Tag) {
-	position, h := c.tag(repo, tag)
-	if h == "" {
-		return
-	}
-
-	k := repo.key(position.historyKey(tag))
-	var lastMove move
-	if c.getRecord(tableHistory, k, &lastMove) {
-		lastMove.Returned = true
-		c.putRecord(tableHistory, k, &lastMove)
 	}
 }
 

@@ -55,6 +55,8 @@ type Push struct {
 	If func(current digest.Digest) bool
 	// Pushed overrides the push time of the tags, to preserve their original age. Zero means now. See fsm.PutManifest.
 	Pushed time.Time
+	// Restored says that the tags come from a backup. It has no effect until the upgrade to level 6 is finalized.
+	Restored bool
 	// Sparse and Keep are the options of fsm.ImportManifest. Check MayKeep before you set Keep.
 	Sparse, Keep bool
 	// Origin says how the manifest became untagged at its source. Check MayKeep before you set it.
@@ -112,6 +114,7 @@ func (m *Manifests) Put(
 	}
 
 	cmd.MediaType = parsed.MediaType
+	cmd.Restored = push.Restored && !m.state.AwaitsFinalization(fsm.PutManifest{Restored: true})
 	isCopy := push.Copy
 	push.Copy = isCopy && parsed.Subject != "" // Only the authors of attachments matter.
 

@@ -19,6 +19,9 @@ type TagChange struct {
 	Tags []oci.Tag
 	// Replace allows moving tags that point at another image.
 	Replace bool
+	// Rollback says that the tags return to an earlier image; see fsm.RestoreManifest. It has no effect until the
+	// upgrade to level 6 is finalized, because the state then still records every move as a return.
+	Rollback bool
 	// Pushed overrides the push time of the tags. If it is zero, a tag from the trash keeps its time, and other tags
 	// count as pushed now.
 	Pushed time.Time
@@ -28,11 +31,15 @@ type TagChange struct {
 // signature and free space checks as a push.
 //
 // SetTags can fail with ErrTagLimit, an *UnsignedError, disk.ErrNoSpace, blobsync.ErrNodesFull, or any error of
-// fsm.RestoreManifest. It returns a *RequestError if this node's copy of a deleted manifest is damaged, and a
-// *model.UnavailableError or a *MissingLayersError if a tag would point at an image with a layer that no node serves.
+// fsm.RestoreManifest. It returns a *RequestError if this node's copy of a deleted manifest is damaged, or if a
+// rollback names no tag. It returns a *model.UnavailableError or a *MissingLayersError if a tag would point at an image
+// with a layer that no node serves.
 func (r *Repositories) SetTags(ctx context.Context, caller propose.Caller, change TagChange) (Stranded, error) {
 	if len(change.Tags) > MaxTags {
 		return nil, ErrTagLimit
+	}
+	if change.Rollback && len(change.Tags) == 0 {
+		return nil, refuse(Invalid, "name the tag to roll back")
 	}
 
 	if len(change.Tags) > 0 {
@@ -42,11 +49,12 @@ func (r *Repositories) SetTags(ctx context.Context, caller propose.Caller, chang
 	}
 
 	err := r.restoreImage(ctx, caller, fsm.RestoreManifest{
-		Repo:    change.Repo,
-		Digest:  change.Digest,
-		Tags:    change.Tags,
-		Replace: change.Replace,
-		Pushed:  uint64(max(change.Pushed.UnixMilli(), 0)),
+		Repo:     change.Repo,
+		Digest:   change.Digest,
+		Tags:     change.Tags,
+		Replace:  change.Replace,
+		Pushed:   uint64(max(change.Pushed.UnixMilli(), 0)),
+		Rollback: change.Rollback && !r.state.AwaitsFinalization(fsm.RestoreManifest{Rollback: true}),
 	})
 	if isDamaged(err) {
 		// Retrying on this node wouldn't help, because nodes don't repair manifests in the trash.

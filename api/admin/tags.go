@@ -192,7 +192,12 @@ func (rs Repositories) tagHistory(
 	for i, move := range moves {
 		moves[i].ImageSize = rs.images.Inspector.SizeForDisplay(oci.Repo(in.Repository), move.Digest, move.ImageSize)
 	}
-	return convertAll(moves, clientMove), err
+
+	history := convertAll(moves, clientMove)
+	if i := client.PreviousMove(history); i >= 0 && in.Skip == 0 {
+		history[i].Previous = true
+	}
+	return history, err
 }
 
 func clientMove(move images.Move) client.Move {
@@ -202,6 +207,7 @@ func clientMove(move images.Move) client.Move {
 		By:       move.By,
 		Bytes:    move.ImageSize,
 		Returned: move.Returned,
+		Rollback: move.Rollback,
 		Until:    move.Until,
 		Gone:     move.Gone,
 		Tags:     move.OtherTags,
@@ -217,11 +223,12 @@ func (rs Repositories) setTags(
 	}
 
 	stranded, err := rs.changes.SetTags(ctx, s.Who(), images.TagChange{
-		Repo:    oci.Repo(in.Repository),
-		Digest:  d,
-		Tags:    convertAll(in.Tags, func(tag string) oci.Tag { return oci.Tag(tag) }),
-		Replace: in.Replace,
-		Pushed:  in.Pushed,
+		Repo:     oci.Repo(in.Repository),
+		Digest:   d,
+		Tags:     convertAll(in.Tags, func(tag string) oci.Tag { return oci.Tag(tag) }),
+		Replace:  in.Replace,
+		Rollback: in.Rollback,
+		Pushed:   in.Pushed,
 	})
 	if err != nil {
 		return client.None{}, err

@@ -75,6 +75,7 @@ func (t *Target) RestoreRepositories(
 	result, copyErr := transfer.Copy(ctx, source, to, transfer.Options{
 		Patterns: []string{patternText},
 		As:       newName,
+		Restore:  true,
 		Thorough: true,
 		Partial:  transfer.WithoutLayers, // A pull-through cache has only what clients have pulled.
 		Holders:  source.holders,

@@ -175,8 +175,13 @@ type Move struct {
 	Bytes int64 `json:"bytes,omitempty"`
 	// Tags lists up to ten other tags that currently point at the image.
 	Tags []string `json:"tags,omitempty"`
-	// Returned is true if the change was a rollback or a restore rather than a push.
+	// Returned is true if the change was a rollback or a restore. Before the upgrade to version 1.0.0-rc.2 was
+	// finalized, it was recorded for every change that wasn't a push.
 	Returned bool `json:"returned,omitempty"`
+	// Rollback is true if the change rolled the tag back to an image of its history, and was made after that upgrade.
+	Rollback bool `json:"rollback,omitempty"`
+	// Previous marks the entry to whose image the next rollback returns. Only the first page has such an entry.
+	Previous bool `json:"previous,omitempty"`
 	// Gone is true if the image has been removed permanently.
 	Gone bool `json:"gone,omitempty"`
 	// Until is the earliest time at which garbage collection may remove the image. It is set only for unreferenced
@@ -194,6 +199,9 @@ type SetTagsRequest struct {
 	Tags []string `json:"tags,omitempty"`
 	// Replace allows moving tags that currently point at another image.
 	Replace bool `json:"replace,omitempty"`
+	// Rollback records the change as a rollback, so that the next one goes further back, and retention spares the tags
+	// for the undo period. The tag's history marks the image to return to as `previous`.
+	Rollback bool `json:"rollback,omitempty"`
 	// Pushed is the original push time to record for the tags. If it is omitted, a tag from the trash keeps its push
 	// time, and policies treat other tags as newly pushed.
 	Pushed time.Time `json:"pushed,omitzero"`
@@ -206,6 +214,9 @@ func (r SetTagsRequest) target() string {
 	words := append([]string{r.Repository + "@" + r.Digest}, r.Tags...)
 	if r.Replace {
 		words = append(words, "replace=true")
+	}
+	if r.Rollback {
+		words = append(words, "rollback=true")
 	}
 	if !r.Pushed.IsZero() {
 		words = append(words, "pushed="+r.Pushed.UTC().Format(time.RFC3339))

@@ -237,6 +237,7 @@ func readPush(r *http.Request, rt route, s *httpguard.Session) (images.Push, err
 			return images.Push{}, apierr.New(400, apierr.ManifestInvalid,
 				"invalid %s: want a time such as 2026-12-18T09:30:00Z", model.HeaderPushed)
 		}
+		push.Restored = r.Header.Get(model.HeaderRestored) == "true"
 	}
 
 	push.Body, err = readManifestBody(r)

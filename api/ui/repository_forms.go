@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"pier/api/access/httpguard"
 	"pier/api/admin"
@@ -132,11 +133,16 @@ func (p repositoryForms) confirmPurge(r *http.Request, s *httpguard.Session) (ht
 
 // parseTags reads a form that rolls a tag back or restores it.
 func parseTags(form url.Values) client.SetTagsRequest {
+	// Only the form that restores a tag under a new name has this hidden field.
+	pushed, _ := time.Parse(time.RFC3339, form.Get("pushed"))
+
 	return client.SetTagsRequest{
 		Repository: form.Get("repository"),
 		Digest:     form.Get("digest"),
 		Tags:       splitNames(form.Get("tag")),
 		Replace:    form.Get("replace") != "",
+		Rollback:   form.Get("replace") != "",
+		Pushed:     pushed,
 	}
 }
 
@@ -144,6 +150,7 @@ func parseTags(form url.Values) client.SetTagsRequest {
 func parseNewTag(form url.Values) client.SetTagsRequest {
 	req := parseTags(form)
 	req.Tags = []string{strings.TrimSpace(form.Get("tag"))}
+	req.Rollback = false
 	return req
 }
 
@@ -157,7 +164,7 @@ func tagsSetNotice(_ url.Values, req client.SetTagsRequest, _ client.None) html.
 	}
 
 	tags := req.Repository + ":" + strings.Join(req.Tags, ", ")
-	if req.Replace {
+	if req.Rollback {
 		return html.Say(html.RolledBack, tags, html.Short(req.Digest))
 	}
 	return html.Say(html.Restored, tags)

@@ -131,7 +131,7 @@ func (p repositoryPages) rollbacks(s *httpguard.Session, repo oci.Repo) ([]html.
 
 		moves := make([]client.Move, len(stored))
 		for i, move := range stored {
-			moves[i] = client.Move{Digest: move.Digest.String(), Returned: move.Returned}
+			moves[i] = client.Move{Digest: move.Digest.String(), Returned: move.Returned, Rollback: move.Rollback}
 		}
 
 		i := client.PreviousMove(moves)

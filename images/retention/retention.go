@@ -8,6 +8,7 @@ import (
 
 	"pier/fsm"
 	"pier/images/inspect"
+	"pier/internal/oci"
 )
 
 // Repository is what retention needs to know about a repository.
@@ -39,11 +40,12 @@ type Decision struct {
 func keep(reason string) Decision { return Decision{Keep: true, Reason: reason} }
 
 // Decide applies a policy to a repository, and returns a decision for each of repo.Tags, in the same order. A tag is
-// deleted if a rule selects it, unless any rule keeps it, or it is immutable, in use or an attachment. A tag
-// that begins with sha256- must be selected by a pattern that does so too.
+// deleted if a rule selects it, unless any rule keeps it, or it is immutable, in use, just restored or an attachment.
+// A tag that begins with sha256- must be selected by a pattern that does so too.
 func Decide(repo Repository, policy fsm.Policy) []Decision {
 	inherited := prepareInherited(repo, policy)
 	rules := prepareRules(repo, policy, inherited)
+	restored := restoredImages(repo.Tags, policy)
 	decisions := make([]Decision, len(repo.Tags))
 	reasons := make(Interner[string])
 
@@ -64,8 +66,15 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 			decisions[i] = keep("immutable")
 		case reasonToSpare != "":
 			decisions[i] = keep(reasonToSpare)
+		case tag.isJustRestored(policy):
+			decisions[i] = Decision{Keep: true, Unselected: true, Reason: "restored or rolled back within the undo period"}
 		default:
 			decisions[i] = spareIfNeeded(repo, policy, tag, applyRules(repo, rules, tag))
+		}
+
+		// A restored tag isn't counted, so it can't win a place for the other tags of its image, as it did before.
+		if other := restored[tag.Digest]; other != "" && !decisions[i].Keep {
+			decisions[i] = Decision{Keep: true, Unselected: true, Reason: "the same image as the restored tag " + string(other)}
 		}
 
 		decisions[i].Reason = reasons.Intern(decisions[i].Reason)
@@ -76,6 +85,17 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 		decisions[i].HoldsPlace = slices.ContainsFunc(rules, givesPlace)
 	}
 	return decisions
+}
+
+// restoredImages returns a tag that was just restored for each image that has one.
+func restoredImages(tags []Tag, policy fsm.Policy) map[digest.Digest]oci.Tag {
+	restored := make(map[digest.Digest]oci.Tag)
+	for _, tag := range tags {
+		if tag.isJustRestored(policy) {
+			restored[tag.Digest] = max(restored[tag.Digest], tag.Tag) // The reason mustn't depend on the tags' order.
+		}
+	}
+	return restored
 }
 
 // newestFirst returns the positions of the tags, beginning with the most recently pushed one.
@@ -95,7 +115,7 @@ func prepareRules(repo Repository, policy fsm.Policy, inherited inheritedRules) 
 
 	var versions map[inspect.Category][]versionedTag
 	if slices.ContainsFunc(policy.RetentionRules(), keepsVersions) {
-		versions = rankVersions(repo)
+		versions = rankVersions(repo, policy)
 	}
 
 	var rules []*ruleEvaluator

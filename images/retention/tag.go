@@ -21,18 +21,22 @@ type Tag struct {
 	// Unused counts the hours since the tag was last pushed or pulled; see fsm.TagInfo.
 	Unused uint32
 
-	isCopy bool  // whether the tag was imported with an earlier date of its own
-	pushed int64 // in Unix milliseconds
+	sinceRestore uint32 // in hours, if isRestored is set
+	isRestored   bool   // whether the tag was restored or rolled back
+	isCopy       bool   // whether the tag was imported with an earlier date of its own
+	pushed       int64  // in Unix milliseconds
 }
 
 // NewTag returns what the rules need to know about a tag.
 func NewTag(info fsm.TagInfo) Tag {
 	tag := Tag{
-		Tag:    info.Tag,
-		Digest: info.Digest,
-		Unused: info.Unused,
-		isCopy: info.Pushed.Before(info.Time),
-		pushed: info.Pushed.UnixMilli(),
+		Tag:          info.Tag,
+		Digest:       info.Digest,
+		Unused:       info.Unused,
+		sinceRestore: info.SinceRestore,
+		isRestored:   info.IsRestored,
+		isCopy:       info.Pushed.Before(info.Time),
+		pushed:       info.Pushed.UnixMilli(),
 	}
 	copy(tag.Rank[:], info.Rank)
 
@@ -41,6 +45,12 @@ func NewTag(info fsm.TagInfo) Tag {
 
 // Pushed returns when the tag was last pushed, or the date with which it was imported.
 func (t Tag) Pushed() time.Time { return time.UnixMilli(t.pushed).UTC() }
+
+// isJustRestored reports whether the tag was restored or rolled back within the policy's undo period. No rule deletes
+// or counts such a tag.
+func (t Tag) isJustRestored(policy fsm.Policy) bool {
+	return t.isRestored && t.sinceRestore < cmp.Or(policy.Undo, fsm.DefaultUndo)
+}
 
 // CompareByAge orders tags as fsm.State.TagsByTime does: the most recently pushed first, and then by name.
 func (t Tag) CompareByAge(other Tag) int {

@@ -30,12 +30,12 @@ func (t versionedTag) isAbove(other versionedTag) bool {
 }
 
 // rankVersions returns the tags that are version numbers for each kind of artifact, highest first, and then by name. It
-// leaves out the tags whose manifests can't be read.
-func rankVersions(repo Repository) map[inspect.Category][]versionedTag {
+// leaves out the tags that were just restored, and those whose manifests can't be read.
+func rankVersions(repo Repository, policy fsm.Policy) map[inspect.Category][]versionedTag {
 	versions := make(map[inspect.Category][]versionedTag)
 	for _, info := range repo.Tags {
 		tag, isVersion := asVersion(info)
-		if !isVersion {
+		if !isVersion || info.isJustRestored(policy) {
 			continue
 		}
 

@@ -80,6 +80,8 @@ type Options struct {
 	Replace bool
 	// ByCreation dates each tag by the creation time of its image, instead of by its push time in the source.
 	ByCreation bool
+	// Restore says that the source is a backup, so that retention spares the copied tags for the undo period.
+	Restore bool
 	// Thorough checks every manifest and blob on both sides, even if the destination already has the image.
 	Thorough bool
 	// SkipUntagged leaves out the untagged images that the selection doesn't name, and notes how many there are.

@@ -37,6 +37,7 @@ func (p *pusher) PushManifest(ctx context.Context, repo string, m model.Manifest
 	}
 
 	m.Copy = true
+	m.Restored = p.Restore
 	if err := p.to.PushManifest(ctx, repo, m); err != nil || m.Tag == "" || !m.Pushed.IsZero() {
 		return classify(err)
 	}

@@ -5,6 +5,10 @@ package model
 // age. See fsm.PutManifest for the restrictions on that time.
 const HeaderPushed = "Pier-Pushed"
 
+// HeaderRestored accompanies HeaderPushed if the tag comes from a backup, so that retention spares it for the undo
+// period. Its value is "true".
+const HeaderRestored = "Pier-Restored"
+
 // HeaderInspect marks a request for a manifest as not being a pull, so that it doesn't change when the image was last
 // used. Any value that isn't empty has this effect.
 const HeaderInspect = "Pier-Inspect"

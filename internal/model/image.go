@@ -28,10 +28,12 @@ type ManifestPush struct {
 	// Origin says how a manifest without a tag became untagged at its source, if that is known.
 	Origin Origin
 
-	// Tag is the tag to set. If it is empty, Pushed and Replaces are ignored.
+	// Tag is the tag to set. If it is empty, Pushed, Restored and Replaces are ignored.
 	Tag string
 	// Pushed is when the tag was originally pushed. The zero time means now.
 	Pushed time.Time
+	// Restored is true if the tag comes from a backup; see HeaderRestored.
+	Restored bool
 	// Replaces is the digest that the tag must point at before the push. If it is empty, the tag must not exist yet.
 	Replaces digest.Digest
 	// Copy is true if someone else has written the manifest; see HeaderCopy.
@@ -57,6 +59,9 @@ func (m ManifestPush) Header() http.Header {
 	}
 	if m.Tag != "" && !m.Pushed.IsZero() {
 		header.Set(HeaderPushed, m.Pushed.UTC().Format(time.RFC3339Nano))
+	}
+	if m.Tag != "" && m.Restored {
+		header.Set(HeaderRestored, "true")
 	}
 
 	return header

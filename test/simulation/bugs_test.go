@@ -129,6 +129,9 @@ var bugs = []bug{
 	{"build-caches-displace-images", []edit{
 		{"images/inspect/categories.go", "return oci.TypeBuildCacheConfig", `return ""`},
 	}},
+	{"restored-tag-is-deleted-again", []edit{
+		{"images/retention/tag.go", "return t.isRestored &&", "return false &&"},
+	}},
 	{"owner-overrides-the-administrators", []edit{
 		{"fsm/legacy_policies.go", "if specific.Namespace == policy.Namespace {", "if true {"},
 		{"fsm/policies_queries.go", "if draft.IsFinalized || storedLevel(tx) >= levelLeases {", "if false {"},

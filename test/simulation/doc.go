@@ -33,8 +33,8 @@
 //   - An untagged image stays with its platforms and signature exactly as long as a model of the keep-untagged rule
 //     says, while the rule, the leader and the command level change, and across restores.
 //   - A tagged platform stays signed after the undo period of its build.
-//   - Retention deletes exactly the tags that an independent model expects, and no fault lets the owner of a namespace
-//     act outside it.
+//   - Retention deletes exactly the tags that an independent model expects, and spares a restored tag. No fault lets
+//     the owner of a namespace act outside it.
 //   - From the finalization on, a narrower policy lifts no protection of a broader one, whereas an exception does.
 //     Policies that are set together take effect together.
 //   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.

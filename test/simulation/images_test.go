@@ -373,5 +373,19 @@ func rollBackTag(s *simulation) bool {
 	if !isComplete || moves[2].By != "ci" || moves[3].By != "ci" {
 		s.failf("the history of %s is %+v, want two pushes by ci, a deletion and a rollback", nameOf(first), moves)
 	}
+
+	// A second rollback must not return to the image that the first one has undone.
+	s.mustPush(newImage(repo, first.Tag))
+	request := setTagRequest(first)
+	request.Rollback = true
+	acknowledge := s.tags.begin(first)
+	s.must("roll a tag back again", call(s, s.anyNode(), client.SetTags, request))
+	acknowledge()
+
+	moves, err = query(s.anyNode(), client.TagHistory, client.TagRequest{Repository: repo, Tag: first.Tag})
+	s.must("read a tag's history", err)
+	if len(moves) < 2 || moves[1].Previous {
+		s.failf("the history of %s is %+v, want the next rollback to avoid the undone image", nameOf(first), moves)
+	}
 	return true
 }

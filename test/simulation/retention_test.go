@@ -93,6 +93,7 @@ func applyScopedRetention(s *simulation) bool {
 
 	tags := shuffled(s, retentionTags)[:7]
 
+	pushed := make(map[string]image)
 	tagsByKind := make(map[string][]string)
 	for _, tag := range tags {
 		img, kind := newImage(policy.Pattern, tag), "image"
@@ -102,6 +103,7 @@ func applyScopedRetention(s *simulation) bool {
 		case 1:
 			img, kind = newChart(policy.Pattern, tag), "chart"
 		}
+		pushed[tag] = img
 		tagsByKind[kind] = append(tagsByKind[kind], tag)
 
 		if s.push(via, img) != nil {
@@ -133,8 +135,23 @@ func applyScopedRetention(s *simulation) bool {
 	}
 	acknowledge()
 
+	pullAll := func() {
+		for _, tag := range tags {
+			_ = s.pull(via, nameOf(pushed[tag]))
+		}
+	}
+	pullAll()
+
+	if len(expired) == 0 || s.oneIn(2) {
+		return true
+	}
+
+	// The next run must delete neither a restored tag nor another one in its place.
+	if s.setTag(pushed[expired[0]]) == nil && s.runRetention(via) == nil {
+		pullAll()
+	}
 	for _, tag := range tags {
-		_ = s.pull(via, policy.Pattern+":"+tag)
+		s.tags.forget(nameOf(pushed[tag])) // A later scenario may skip the undo period.
 	}
 	return true
 }

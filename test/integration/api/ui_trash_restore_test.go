@@ -52,3 +52,29 @@ func TestTrashFormRestoresAllTagsOfARepository(t *testing.T) {
 		}
 	})
 }
+
+// A tag that counted as newly pushed would displace another one under --keep-last.
+func TestTagThatIsRestoredUnderANewNameKeepsItsAge(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		d, _ := f.PushImage(n, "team/app", "v1", "")
+		original, err := n.State.StatTag("team/app", "v1")
+		f.Must(original, err)
+
+		f.Propose(fsm.DeleteTags{Repo: "team/app", Tags: []fsm.TagAt{{Tag: "v1"}}})
+		f.PushImage(n, "team/app", "v1", `,"annotations":{"a":"b"}`)
+		f.User("root", "admin:**")
+		root := logIn(f, n, "root")
+
+		pushed := original.Pushed.UTC().Format("2006-01-02T15:04:05.000Z")
+		f.See(n, "/-/trash", 200, root, `name="pushed" value="`+pushed+`"`)
+		form := []string{"repository=team/app", "tag=old", "digest=" + d.String(), "pushed=" + pushed}
+		f.WantHeader(submit(f, n, "/-/tag/set", root, form...), "Location: /")
+
+		restored, err := n.State.StatTag("team/app", "old")
+		if !restored.IsRestored || !restored.Pushed.Equal(original.Pushed) {
+			t.Errorf("the restored tag = %+v (%v), want a restored one that was pushed at %s", restored, err, pushed)
+		}
+	})
+}

@@ -186,3 +186,26 @@ func TestRetentionDeletesImgpkgTagsOnlyOnRequest(t *testing.T) {
 		r.expectEqual(len(trashed), 1)
 	})
 }
+
+func TestRetentionSparesARestoredTagForTheUndoPeriod(t *testing.T) {
+	withRegistry(t, func(ctx context.Context, r registry) {
+		oldest := r.push("1")
+		r.push("2")
+		r.push("3")
+		r.Propose(fsm.PutPolicy{Policy: fsm.Policy{Pattern: "app", KeepLast: 2, Undo: 24}})
+
+		expectKept := func(want ...oci.Tag) {
+			t.Helper()
+			r.Must(r.all.ApplyRetention(ctx, images.Step{}))
+			r.wantTags(want...)
+		}
+		expectKept("2", "3")
+
+		r.Must(r.repos.RestoreTags(ctx, r.caller, "app", []fsm.TagAt{{Tag: "1", Digest: oldest}}))
+		r.passHours(24)
+		expectKept("1", "2", "3")
+
+		r.passHours(1)
+		expectKept("2", "3")
+	})
+}

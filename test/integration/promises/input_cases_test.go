@@ -72,7 +72,7 @@ var imageCases = []inputCase{
 	}},
 	{calls: "/tag/set", request: `{"repository":"team/app","digest":"FIRST","tags":["2"],"replace":true}`,
 		others: []string{
-			`!repository="other/app"`, `digest="SECOND"`, `tags=["3"]`, `!replace=false`, `pushed="2024-01-01"`,
+			`!repository="other/app"`, `digest="SECOND"`, `tags=["3"]`, `!replace=false`, `pushed="2024-01-01"`, `rollback=true`,
 		}},
 	{calls: "/images/delete", request: `{"repository":"team/app","tags":[{"tag":"1"}]}`, others: []string{
 		`repository="other/app"`, `tags.tag="2"`, `!tags.digest="SECOND"`, `!tags.digest=""`, `!digest="FIRST"`,

@@ -14,6 +14,7 @@ import (
 	"pier/api/backup"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
@@ -333,5 +334,34 @@ func TestRestoreOfACacheNotesImagesWithoutLayers(t *testing.T) {
 			t.Errorf("restore of a mirrored repository = %+v, %v, want 1 tag, no failures, and a note on the uncached image",
 				r, err)
 		}
+	})
+}
+
+func TestRetentionSparesTagsFromABackup(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := harness.Start(t, 1)
+		admin := c.Nodes[0].Control()
+		old, newer := harness.NewImage("team/app", "1", 1000), harness.NewImage("team/app", "2", 1000)
+		c.Must(c.Nodes[0].Push(old))
+		c.Must(c.Nodes[0].Push(newer))
+		saved, p := backUpToDir(c, t.TempDir())
+
+		_, err := client.SetPolicy.Do(t.Context(), admin, client.Policy{Pattern: "team/**", KeepLast: 1})
+		c.Must(err)
+		expectDeleted := func(want int) {
+			t.Helper()
+			result, err := c.Nodes[0].Images().ApplyRetention(t.Context(), images.Step{})
+			if result.Deleted != want || err != nil {
+				t.Fatalf("retention deleted %d tags (%v), want %d", result.Deleted, err, want)
+			}
+		}
+		expectDeleted(1)
+
+		for _, newName := range []string{"", "team/copy"} {
+			_, err = saved.RestoreRepositories(t.Context(), p, "team/app", newName, admin, noProgress)
+			c.Must(err)
+			expectDeleted(0)
+		}
+		c.Whole(old, newer)
 	})
 }

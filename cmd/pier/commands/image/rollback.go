@@ -60,6 +60,7 @@ func rollBack(s *cli.Session, arg, to string, waiting scanWait) error {
 		Digest:     target.Digest,
 		Tags:       []string{img.Tag},
 		Replace:    true,
+		Rollback:   true,
 	}
 	return waiting.setTags(s, request, outcome)
 }
@@ -94,7 +95,7 @@ func chooseMove(moves []client.Move, to string) (client.Move, error) {
 
 	switch {
 	case i < 0 && to == "":
-		return client.Move{}, errors.New("the tag has had no other image before this one; " +
+		return client.Move{}, errors.New("the tag is at the oldest image of its history; " +
 			"`pier image history` lists its images, and --to chooses one")
 	case i < 0:
 		return client.Move{}, cli.NoSuchImage("the tag had no image that matches %s; "+

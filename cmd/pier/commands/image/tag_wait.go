@@ -38,6 +38,12 @@ func (w *scanWait) setTags(s *cli.Session, request client.SetTagsRequest, outcom
 
 	set := func() error {
 		_, err := s.CallAndPrint(client.SetTags, request, cli.PrintLine(outcome))
+
+		// A node of version 1.0.0-rc.1 lacks the field, and records every move as a return.
+		if request.Rollback && cli.IsVersionMismatch(err) {
+			request.Rollback = false
+			_, err = s.CallAndPrint(client.SetTags, request, cli.PrintLine(outcome))
+		}
 		return err
 	}
 	if !w.enabled {

@@ -393,23 +393,7 @@ func (r *restoration) restoreIn(repo string, entries []client.Deleted) error {
 		bar.Update(int64(done), int64(len(entries)), fmt.Sprintf("restored %d of %d in %s", done, len(entries), repo))
 	}
 
-	bar.Clear()
-	if restored := tagsInNames(r.result.Restored[before:]); len(restored) > 0 {
-		warnOfRetention(r.session, repo, restored)
-	}
-
 	return nil
-}
-
-// tagsInNames returns the tags of those image names that have one.
-func tagsInNames(names []string) []string {
-	var tags []string
-	for _, name := range names {
-		if tag := cli.ParseImage(name).Tag; tag != "" {
-			tags = append(tags, tag)
-		}
-	}
-	return tags
 }
 
 func (r *restoration) restoreBatch(repo string, batch []client.Deleted) error {
@@ -476,20 +460,4 @@ func (r *restoration) record(name cli.Image, err error) error {
 
 	r.fail(name, err)
 	return nil
-}
-
-// warnOfRetention warns that a restored tag may be deleted again, if a retention rule selects one of the tags.
-func warnOfRetention(s *cli.Session, repo string, tags []string) {
-	// The tag is already restored, so a failure here must not fail the command.
-	applied, _ := s.Call(client.ExplainPolicy, client.AppliedPoliciesRequest{Repository: repo})
-
-	for _, r := range client.RulesOf(applied...) {
-		isSelected := func(tag string) bool { return len(r.Tags) == 0 || pattern.NewTagList(r.Tags...).Match(tag) }
-
-		if r.IsRetention() && slices.ContainsFunc(tags, isSelected) {
-			fmt.Fprintf(s.Cmd.ErrOrStderr(), "warning: the tag keeps its age, so the policy of %s may delete it again "+
-				"within an hour; `pier policy test '%s'` shows whether it does\n", r.Pattern, repo)
-			return
-		}
-	}
 }
