@@ -98,6 +98,7 @@ var dryRuns = map[string]string{
 	"export":                   "$WORK/all.tar example-shop/web",
 	"image in-use rm":          "example-production",
 	"image rm":                 "example-shop/web:latest",
+	"image rollback":           "example-shop/web:latest",
 	"import":                   "$WORK/backups/images/example-shop+web --as imported",
 	"namespace add":            "new --owner example-alice",
 	"namespace rm":             "empty",

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,18 +20,20 @@ func newRollback(s *cli.Session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rollback REPOSITORY:TAG",
 		Short: "Roll a tag back to an earlier image",
-		Long: "Without --to, the tag returns to its previous image, and each further rollback goes one step further\n" +
-			"back. Rolling back a deleted tag restores it.\n\n" +
+		Long: "Without --to, the tag returns to the image that it had before, whichever tool moved it. Each further\n" +
+			"rollback goes one step further back. Rolling back a deleted tag restores it.\n\n" +
 			"Pier remembers the last 100 changes of a tag, and older ones for as long as they can be undone. If\n" +
 			"you give --to a digest, it can be that of any image in the repository or its trash.",
-		Example: "  pier image rollback team/app:latest\n  pier image rollback team/app:latest --to '2026-12-01 17:40'",
-		Args:    cobra.ExactArgs(1),
+		Example: "  pier image rollback team/app:latest --dry-run\n" +
+			"  pier image rollback team/app:latest --to '2026-12-01 17:40'",
+		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return rollBack(s, args[0], to, waiting)
 		},
 	}
 	cmd.Flags().StringVar(&to, "to", "",
 		"image to return to: its digest, another of its tags, or a time such as '2026-12-01 17:40' or 2026-12-01")
+	cmd.Flags().BoolVar(&s.DryRun, "dry-run", false, "show the image to return to, without moving the tag")
 	waiting.addFlags(cmd)
 
 	return cmd
@@ -50,6 +53,10 @@ func rollBack(s *cli.Session, arg, to string, waiting scanWait) error {
 		return err
 	}
 
+	if s.DryRun {
+		return previewRollback(s, img, target)
+	}
+
 	outcome := fmt.Sprintf("%s is %s now", img, cli.ShortDigest(target.Digest))
 	if !target.Time.IsZero() {
 		outcome = fmt.Sprintf("%s is %s again, as of %s", img, cli.ShortDigest(target.Digest), cli.FormatTime(target.Time))
@@ -63,6 +70,41 @@ func rollBack(s *cli.Session, arg, to string, waiting scanWait) error {
 		Rollback:   true,
 	}
 	return waiting.setTags(s, request, outcome)
+}
+
+// previewRollback shows where a rollback would move a tag.
+func previewRollback(s *cli.Session, img cli.Image, target client.Move) error {
+	page, err := s.Call(client.ListTags, client.TagsRequest{Repository: img.Repo, Tag: img.Tag})
+	if err != nil {
+		return err
+	}
+
+	destination := cli.ShortDigest(target.Digest)
+	if len(target.Tags) > 0 {
+		destination += " (" + strings.Join(target.Tags, ", ") + ")"
+	}
+	if !target.Time.IsZero() {
+		destination += ", as of " + cli.FormatTime(target.Time)
+	}
+
+	name := img.String() + "@" + target.Digest
+	if len(page.Tags) == 0 {
+		summary := fmt.Sprintf("%s would be restored at %s", img, destination)
+		return s.ShowEffect(cli.Effect{Summary: summary, Changes: cli.Adds("tag", name)})
+	}
+
+	var planned cli.Effect
+	switch current := page.Tags[0]; {
+	case current.Digest == target.Digest:
+		planned.Summary = fmt.Sprintf("%s would stay at %s", img, destination)
+	case current.Immutable:
+		planned.Summary = fmt.Sprintf("the rollback to %s would be refused, because %s is immutable", destination, img)
+		planned.Refused = true
+	default:
+		planned.Summary = fmt.Sprintf("%s would move from %s to %s", img, cli.ShortDigest(current.Digest), destination)
+		planned.Changes = cli.Alters("tag", name)
+	}
+	return s.ShowEffect(planned)
 }
 
 // rollbackTarget returns the entry of the tag's history to roll back to. If --to names an image that isn't in the
