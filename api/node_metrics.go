@@ -60,7 +60,7 @@ func collectCluster(out metricWriter, stats NodeStats) {
 
 	if !stats.LastBackup.IsZero() {
 		out.gauge("pier_backup_last_success_timestamp_seconds", float64(stats.LastBackup.Unix()),
-			"Time of the last complete backup; absent before the first.")
+			"Time of the last complete backup that wasn't on the data's disk; absent before the first.")
 	}
 }
 

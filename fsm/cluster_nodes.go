@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"slices"
 
 	bolt "go.etcd.io/bbolt"
@@ -129,3 +130,22 @@ type cachedNodes struct {
 // SettingClusterID is the cluster setting that holds the cluster's ID. It can only be set once, so that a deposed
 // leader can't replace the ID that its successor has chosen.
 const SettingClusterID = "cluster_id"
+
+// AwaitClusterID returns the ID of the cluster. A new cluster gets its ID shortly after it elects its first leader, and
+// AwaitClusterID waits for that. It returns model.ErrUnavailable if ctx is done first.
+func (s *State) AwaitClusterID(ctx context.Context) (string, error) {
+	for {
+		changed := s.Changed()
+
+		id, err := s.Setting(SettingClusterID)
+		if id != "" || err != nil {
+			return id, err
+		}
+
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return "", &model.UnavailableError{Reason: "the cluster has no ID yet; try again"}
+		}
+	}
+}

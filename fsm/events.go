@@ -241,23 +241,13 @@ func (s *State) LastEventBefore(t time.Time) (uint64, error) {
 // EventPrefix returns the text that precedes the sequence number in the ID of an event. The prefix is derived from the
 // cluster's ID, because a cluster that was restored from a backup reuses sequence numbers.
 //
-// A new cluster gets its ID shortly after it elects its first leader, and EventPrefix waits for that. EventPrefix
-// returns model.ErrUnavailable if ctx is done first.
+// EventPrefix waits like AwaitClusterID, and returns its errors.
 func (s *State) EventPrefix(ctx context.Context) (string, error) {
-	for {
-		changed := s.Changed()
-
-		id, err := s.Setting(SettingClusterID)
-		if id != "" || err != nil {
-			return fmt.Sprintf("%.8s-", id), err
-		}
-
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return "", &model.UnavailableError{Reason: "the cluster has no ID yet; try again"}
-		}
+	id, err := s.AwaitClusterID(ctx)
+	if err != nil {
+		return "", err
 	}
+	return fmt.Sprintf("%.8s-", id), nil
 }
 
 // EventFilter selects events by repository, tag and type. An empty list matches everything.

@@ -81,6 +81,11 @@ func downloadRoute(path string, send func(http.ResponseWriter, *http.Request) er
 
 // getState sends a copy of the replicated state as the body, and its checksum in a header.
 func (b backup) getState(w http.ResponseWriter, r *http.Request) error {
+	// A restore tells the backups of different clusters apart by this ID.
+	if _, err := b.state.AwaitClusterID(r.Context()); err != nil {
+		return err
+	}
+
 	hash := client.NewStateChecksum(r.URL.Query().Get("checksum") == "crc32c")
 
 	snapshot, err := b.state.OpenCopy(hash)

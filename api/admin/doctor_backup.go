@@ -19,7 +19,7 @@ func (d Doctor) checkBackup() []client.Finding {
 	if time.Since(lastBackup) > maxBackupAge {
 		return []client.Finding{client.Warning(client.BackupCheck,
 			client.Textf("the last complete backup was made at %s", lastBackup.Format(time.RFC3339)),
-			"run `pier backup create`, and find out why the scheduled backup is failing")}
+			"run `pier backup create`, and find out why the scheduled backup fails or shares a disk with the data")}
 	}
 	return []client.Finding{client.Fine(client.BackupCheck, "there is a recent backup")}
 }
@@ -44,5 +44,5 @@ func (d Doctor) checkFirstBackup() []client.Finding {
 	}
 
 	return []client.Finding{client.Warning(client.BackupCheck, "this cluster has never been backed up",
-		"schedule a nightly backup, as `pier backup create --help` explains")}
+		"schedule a nightly backup to another disk or to S3, as `pier backup create --help` explains")}
 }

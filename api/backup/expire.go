@@ -63,8 +63,8 @@ func (k Keep) choose(points []Point, cluster string) map[time.Time]bool {
 
 	var own []Point
 	for _, p := range points {
-		// A backup that was made within a second of a cluster's creation has no cluster ID, and counts as this
-		// cluster's.
+		// Up to version 1.0.0-rc.1, a backup that was made within a second of a cluster's creation has no cluster ID. It
+		// counts as this cluster's.
 		isOwn := p.Cluster == cluster || p.Cluster == "" || cluster == anyCluster
 		if isOwn && !p.Damaged {
 			own = append(own, p)

@@ -17,7 +17,7 @@ import (
 )
 
 // Find returns the newest backup that was made at or before the given time, or the newest of all if the time is zero.
-// It fails if there is no such backup.
+// It fails if there is no such backup. A restore must use Choose instead.
 func (t *Target) Find(ctx context.Context, at time.Time) (Point, error) {
 	isWanted := func(p Point) bool { return at.IsZero() || !p.Time.After(at) }
 

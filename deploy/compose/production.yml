@@ -2,11 +2,13 @@
 # this in the directory of docker-compose.yml:
 #
 #   echo COMPOSE_FILE=docker-compose.yml:deploy/compose/production.yml >>.env
+#   sudo install -d -o 65532 -g 65532 -m 700 /mnt/backup/pier   # on another disk than Docker's volumes
+#   echo BACKUP_DIR=/mnt/backup/pier >>.env
 #   docker compose build node1   # unless the image pier exists; the backup's image is made from it
 #   docker compose up -d
 #   docker compose exec node1 pier user add admin
 #
-# The registry is closed until it has that user. Then follow docs/guides/backup.md, to keep the backups on another disk.
+# The registry is closed until it has that user. For backups in S3, see docs/guides/backup.md.
 x-node: &node
   environment:
     PIER_OPEN: "false"
@@ -31,8 +33,9 @@ services:
     init: true
     environment:
       BACKUP_ARGS: /backup --keep 7d,4w,12m # of `pier backup create`
-    # In .env, set BACKUP_DIR to a directory on another disk. It must belong to the user 65532.
-    volumes: ["node1:/data", "${BACKUP_DIR:-backup}:/backup"]
+    volumes:
+      - node1:/data
+      - ${BACKUP_DIR:?set it in .env to a directory on another disk that belongs to the user 65532}:/backup
   prometheus:
     image: prom/prometheus
     restart: unless-stopped
@@ -48,5 +51,4 @@ networks:
 
 volumes:
   proxy:
-  backup:
   prometheus:

@@ -239,7 +239,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The registry has accounts and images, but has never been backed up.
-          remedy: Schedule `pier backup create`, or see why its timer or job fails.
+          remedy: Schedule `pier backup create` to another disk than the data's, or see why its timer or job fails.
           runbook: docs/runbooks/failed-backups.md#symptoms
 
       - alert: PierBackupOld
@@ -249,7 +249,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The last complete backup is more than two days old.
-          remedy: Run `pier backup create`, and see why its timer or job fails.
+          remedy: Run `pier backup create` to another disk than the data's, and see why its timer or job fails.
           runbook: docs/runbooks/failed-backups.md#symptoms
 
       # If pulls need the bucket, PierLayersUnavailable fires too.

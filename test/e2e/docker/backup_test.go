@@ -31,3 +31,18 @@ func TestBackupInContainerNeedsVolume(t *testing.T) {
 	t.Cleanup(func() { docker(t, "volume", "rm", name) })
 	docker(t, "run", "--rm", "--volumes-from", name, "-v", name+":/backup", "pier", "backup", "create", "/backup/new")
 }
+
+// A default volume would share the disk of the data, and `down --volumes` would delete both.
+func TestProductionComposeFileDemandsABackupTarget(t *testing.T) {
+	config := func(env ...string) (string, error) {
+		files := []string{"-f", "docker-compose.yml", "-f", "deploy/compose/production.yml", "config"}
+		return try(repository(t), env, oldCompose(t), files...)
+	}
+
+	if _, err := config("BACKUP_DIR="); err == nil || !strings.Contains(err.Error(), "on another disk") {
+		t.Errorf("the error without BACKUP_DIR = %v, want one that asks for a directory on another disk", err)
+	}
+	if out, err := config("BACKUP_DIR=/mnt/backup/pier"); !strings.Contains(out, "/mnt/backup/pier:/backup") {
+		t.Errorf("the configuration with BACKUP_DIR = %s (%v), want that directory mounted", out, err)
+	}
+}

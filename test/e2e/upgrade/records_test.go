@@ -53,7 +53,7 @@ func createRecords(t *testing.T, n *process.Node, robot login) {
 
 	change(t, n, "", "cluster secret rotate")
 	change(t, n, "", "cluster invite --ttl 1d")
-	change(t, n, "", "backup create "+t.TempDir())
+	change(t, n, "", "backup create -") // A backup on the data's disk leaves no record.
 }
 
 func createAccessRecords(t *testing.T, n *process.Node) {

@@ -58,7 +58,7 @@ func TestRollbacksRetraceTheMovesOfAnyTool(t *testing.T) {
 
 	for tool, point := range tools {
 		for history, want := range map[string]string{"a b c d b": "d c b a", "a b a": "b a"} {
-			bubble.Test(t, func(t *testing.T) {
+			bubble.Run(t, history+" by "+tool, func(t *testing.T) {
 				f := apitest.WithPages(t, 1, nil)
 				images := pushVersions(f, "team/app", "a", "b", "c", "d")
 				f.User("root", "admin:**")
@@ -67,7 +67,7 @@ func TestRollbacksRetraceTheMovesOfAnyTool(t *testing.T) {
 				}
 
 				if got := rollBackToTheStart(f, images); got != want {
-					t.Errorf("after the moves %q by %s, rollbacks go to %q, want %q", history, tool, got, want)
+					t.Errorf("rollbacks go to %q, want %q", got, want)
 				}
 			})
 		}

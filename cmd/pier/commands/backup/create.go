@@ -26,7 +26,8 @@ type backupOptions struct {
 }
 
 const backupHelp = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar archive on standard output.\n" +
-	"Write ./NAME for a directory whose name looks like a subcommand or like HOST:PATH.\n\n" +
+	"Write ./NAME for a directory whose name looks like a subcommand or like HOST:PATH.\n" +
+	"For `pier doctor` and the alerts, only a backup on another disk than the node's data counts.\n\n" +
 	"The cluster secret isn't in a backup. Save the file cluster.secret separately, so that the CA\n" +
 	"and all logins survive a restore.\n\n" +
 	"A backup is a snapshot of all images, users, permissions and policies, taken while the\n" +
@@ -105,9 +106,11 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 		}
 	}
 
-	if dir := sharesDiskWith(args[0], cli.ResolveDataDir(cmd, o.DataDir)); dir != "" {
-		o.Warn(fmt.Sprintf("%s shares a file system or a directory with the node's data in %s, so both can be lost "+
-			"together; mount the backup disk, or choose another target", describeTarget(args[0]), cli.AbsolutePath(dir)))
+	sharedDir := o.dataOnDiskOf(args[0])
+	if sharedDir != "" {
+		o.Warn(fmt.Sprintf("%s shares a file system or a directory with the node's data in %s, so Pier doesn't count "+
+			"this backup; mount the backup disk, or choose another target",
+			describeTarget(args[0]), cli.AbsolutePath(sharedDir)))
 	}
 
 	if o.DryRun {
@@ -124,8 +127,37 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	o.warnOfGaps(point)
+
+	isComplete := len(point.Missing) == 0
+	result := createdBackup{Point: point}
+	if isComplete && sharedDir == "" {
+		_, err := o.Call(client.FinishBackup, client.None{})
+		if err != nil {
+			fmt.Fprintf(cmd.ErrOrStderr(),
+				"warning: the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
+		}
+		result.Recorded = err == nil
+	}
+
+	err = o.Show(result, "backed up %s; %s, %s written to %s",
+		cli.DescribeContents(point.Repositories, point.Tags), cli.Counted(point.NewFiles, "new file"),
+		cli.FormatSize(point.NewBytes),
+		describeTarget(args[0]))
+	return cli.ExitUnless(isComplete, cli.ExitFailure, err)
+}
+
+// createdBackup is the result of `pier backup create`.
+type createdBackup struct {
+	backup.Point
+	// Recorded is true if the doctor and the metrics count the backup as a success.
+	Recorded bool `json:"recorded"`
+}
+
+// warnOfGaps names what a new backup lacks.
+func (o *backupOptions) warnOfGaps(point backup.Point) {
 	for _, layer := range point.Missing {
-		fmt.Fprintf(cmd.ErrOrStderr(),
+		fmt.Fprintf(o.Cmd.ErrOrStderr(),
 			"warning: no node has %s, so the backup lacks it; `pier storage why %s` shows its images\n",
 			layer, layer)
 	}
@@ -138,20 +170,6 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 	for _, image := range point.NotInLayouts {
 		o.Warn("the OCI layouts lack " + image + "; this affects other tools that read the backup, but not a full restore")
 	}
-
-	isComplete := len(point.Missing) == 0
-	if isComplete {
-		if _, err := o.Call(client.FinishBackup, client.None{}); err != nil {
-			fmt.Fprintf(cmd.ErrOrStderr(),
-				"warning: the backup is complete, but the cluster hasn't recorded its time: %v\n", err)
-		}
-	}
-
-	err = o.Show(point, "backed up %s; %s, %s written to %s",
-		cli.DescribeContents(point.Repositories, point.Tags), cli.Counted(point.NewFiles, "new file"),
-		cli.FormatSize(point.NewBytes),
-		describeTarget(args[0]))
-	return cli.ExitUnless(isComplete, cli.ExitFailure, err)
 }
 
 // previewBackup lists the backups that a run would delete.

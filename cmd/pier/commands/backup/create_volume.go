@@ -8,7 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
+	"pier/api/client"
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
@@ -17,6 +19,9 @@ import (
 // imageVariable is set by Pier's container images. Other containers may be machines whose root file system lasts. The
 // name doesn't begin with PIER_, because earlier versions refuse such variables if they don't know them.
 const imageVariable = "IN_PIER_IMAGE"
+
+// localStatusTimeout keeps a hung node on this machine from holding up the backup of another cluster.
+const localStatusTimeout = 10 * time.Second
 
 // checkVolume refuses a target that would be lost with a container of Pier's image.
 func checkVolume(target string) error {
@@ -48,6 +53,34 @@ func checkMounted(mounts, target string) error {
 	}
 
 	return nil
+}
+
+// dataOnDiskOf returns the directory of the cluster's data that would be lost together with a target, or "".
+func (o *backupOptions) dataOnDiskOf(target string) string {
+	dataDir := cli.ResolveDataDir(o.Cmd, o.DataDir)
+
+	dir := sharesDiskWith(target, dataDir)
+	if dir == "" || o.isOtherCluster(dataDir) {
+		return ""
+	}
+	return dir
+}
+
+// isOtherCluster reports whether this machine's node is known not to belong to the cluster that is backed up, as on a
+// standby site that also keeps the backups of the main one.
+func (o *backupOptions) isOtherCluster(dataDir string) bool {
+	if o.Server == "" {
+		return false
+	}
+
+	node := client.New(client.Options{Socket: datadir.Socket(dataDir), ReadTimeout: localStatusTimeout})
+	local, err := client.GetStatus.Do(o.Context(), node, client.None{})
+	if err != nil || local.ClusterID == "" {
+		return false
+	}
+
+	remote, err := o.Call(client.GetStatus, client.None{})
+	return err == nil && remote.ClusterID != "" && remote.ClusterID != local.ClusterID
 }
 
 // sharesDiskWith returns the data or blob directory that contains a target or shares its file system, or "" if it finds

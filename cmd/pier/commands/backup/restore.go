@@ -1,12 +1,12 @@
 package backup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -41,7 +41,8 @@ func newRestore() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore TARGET [REPOSITORY]",
 		Short: "Restore a whole registry, or one repository, from a backup",
-		Long: "TARGET is the directory or the S3 URL of the backup.\n\n" +
+		Long: "TARGET is the directory or the S3 URL of the backup. The command restores the newest backup. If TARGET\n" +
+			"has the backups of several clusters, it lists them instead, and you choose one with --at.\n\n" +
 			"Without REPOSITORY, the command restores the whole registry into an empty data directory. Start one\n" +
 			"node with that directory. The node forms a new cluster, which other nodes can join as usual.\n\n" +
 			"With REPOSITORY, which may be a pattern such as 'team/**', the command adds the images to the\n" +
@@ -61,7 +62,7 @@ func newRestore() *cobra.Command {
 	cmd.Flag("data-dir").Usage = "data directory of the new node; with REPOSITORY, of a running node (PIER_DATA_DIR)"
 
 	cmd.Flags().StringVar(&o.at, "at", "",
-		"restore the newest backup that was made at or before this time (default: the newest of all)")
+		"restore the newest backup that was made at or before this time (default: the newest)")
 	cmd.Flags().StringVar(&o.blobDir, "blob-dir", config.FromEnvironment(os.Environ()).BlobDir,
 		"directory for the new node's blobs on another disk (PIER_BLOB_DIR)")
 	cli.AllowEmpty(cmd.Flags(), "blob-dir") // An empty directory overrides PIER_BLOB_DIR.
@@ -92,13 +93,12 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		return withTrashHint(err, args[0])
 	}
 
-	point, err := from.Find(cmd.Context(), before)
+	point, err := from.Choose(cmd.Context(), before)
+	if ambiguous, ok := errors.AsType[*backup.AmbiguousError](err); ok {
+		return askForTime(args[0], ambiguous.Candidates)
+	}
 	if err != nil {
 		return withTrashHint(err, args[0])
-	}
-
-	if before.IsZero() {
-		o.warnIfEmpty(from, point)
 	}
 
 	if len(args) == 1 {
@@ -108,21 +108,20 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 	return o.restoreRepositories(from, point, args[1])
 }
 
-// warnIfEmpty names an earlier backup if the newest one has no repositories. A node that has lost its disk starts
-// empty, and a scheduled backup then saves that state.
-func (o *restoreOptions) warnIfEmpty(from *backup.Target, newest backup.Point) {
-	if newest.Repositories > 0 || newest.Damaged {
-		return
+// askForTime returns the usage error that lists the backups between which only the user can choose.
+func askForTime(target string, candidates []backup.Point) error {
+	var choices strings.Builder
+	for _, point := range candidates {
+		contents := "a damaged summary, of an unknown cluster"
+		if !point.Damaged {
+			cluster := cmp.Or(point.Cluster, "without an ID")
+			contents = fmt.Sprintf("%s, of the cluster %.36s", cli.DescribeContents(point.Repositories, point.Tags), cluster)
+		}
+		fmt.Fprintf(&choices, "\n  --at %s  %s", point.Time.Format(time.RFC3339), contents)
 	}
 
-	points, _ := from.Points(o.Context()) // The restore itself reports a target that can't be read.
-	for _, point := range slices.Backward(points) {
-		if point.Repositories > 0 {
-			o.Warn(fmt.Sprintf("the newest backup is empty; to get %s, restore again with --at %s",
-				cli.DescribeContents(point.Repositories, point.Tags), point.Time.Format(time.RFC3339)))
-			return
-		}
-	}
+	return cli.UsageError("%s may have the backups of several clusters, so choose one with --at. "+
+		"These are the newest of each:%s", target, choices.String())
 }
 
 // withTrashHint adds a hint to the error about a missing backup, if the target looks like the name of an image.

@@ -275,7 +275,7 @@ tests:
           - exp_labels: {job: bad, severity: warning}
             exp_annotations:
               summary: The registry has accounts and images, but has never been backed up.
-              remedy: Schedule `pier backup create`, or see why its timer or job fails.
+              remedy: Schedule `pier backup create` to another disk than the data's, or see why its timer or job fails.
               runbook: docs/runbooks/failed-backups.md#symptoms
   - interval: 1m
     input_series:
@@ -288,7 +288,7 @@ tests:
           - exp_labels: {job: bad, severity: warning}
             exp_annotations:
               summary: The last complete backup is more than two days old.
-              remedy: Run `pier backup create`, and see why its timer or job fails.
+              remedy: Run `pier backup create` to another disk than the data's, and see why its timer or job fails.
               runbook: docs/runbooks/failed-backups.md#symptoms
   - interval: 1m
     input_series:

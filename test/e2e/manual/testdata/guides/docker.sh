@@ -49,9 +49,9 @@ prints '^$' docker exec pier pier repo ls -q
 # The nightly job backs up the empty registry. A backup's time has whole seconds.
 sleep 1
 eval "$(sed -n 's/^\$ \(docker run .* backup create .*\)/\1/p' "$PAGE")"
-#> after docker run --name restore
-# The reader stops at the warning, and starts again with its flag. The page then continues with the fourth command.
-at=$(docker logs restore 2>&1 | grep -oP 'the newest backup is empty.* \K--at \S+')
+#> fails docker run --name restore
+# The reader starts again with the flag of the lost registry. The page then continues with the fourth command.
+at=$(docker logs restore 2>&1 | grep -oP -- '--at \S+(?= +1 repository)')
 eval "$(sed -n '/^docker rm -f restore/,/^docker run/p' "$PAGE") $at"
 #> before docker pull registry.lan
 start_registry
