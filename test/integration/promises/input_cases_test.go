@@ -71,6 +71,7 @@ var imageCases = []inputCase{
 		`repository="other/app"`, `description=""`, `readme="b"`,
 	}},
 	{calls: "/tag/set", request: `{"repository":"team/app","digest":"FIRST","tags":["2"],"replace":true}`,
+		probe: func(s *inputSite) any { return s.must(`/tag/history {"repository":"team/app","tag":"2"}`) },
 		others: []string{
 			`!repository="other/app"`, `digest="SECOND"`, `tags=["3"]`, `!replace=false`, `pushed="2024-01-01"`, `rollback=true`,
 		}},
