@@ -44,7 +44,8 @@ func mixedRepository(entries string) Repository {
 }
 
 func TestEachKindOfArtifactHasItsOwnCount(t *testing.T) {
-	repo := mixedRepository("damaged:9.0 cache:8.0 cache:7.0 chart:6.0 spdx:5.1 referrer:5.0 chart:4.0 derived:3.0 2.0 1.0")
+	repo := mixedRepository("damaged:9.0 cache:8.0 cache:7.0 " +
+		"chart:6.0 spdx:5.1 referrer:5.0 chart:4.0 derived:3.0 2.0 1.0")
 
 	for _, rule := range []fsm.RetentionRule{{KeepLast: 1}, {KeepVersions: 1}, {KeepLast: 1, KeepAliases: true}} {
 		rule.Tags = pattern.NewTagList("*")
