@@ -166,10 +166,22 @@ func (ps policies) testPolicyEdits(
 		effect.Results, effect.Unsigned, effect.Inversions = nil, nil, nil
 		effect.Idle = convertAll(idle[i], clientIdleRule)
 		previews[i].Effect = effect
-
-		if change.IsChange() && len(s.Request.Header().Values("Warning")) < maxPolicyWarnings {
-			ps.warnOfPatterns(ctx, s, change.Edit)
-		}
 	}
+
+	ps.warnOfAllPatterns(ctx, s, plan)
 	return previews, nil
+}
+
+func (ps policies) warnOfAllPatterns(ctx context.Context, s *httpguard.Session, plan images.PolicyPlan) {
+	for _, change := range plan.Changes {
+		if change.Refusal != nil || !change.IsChange() {
+			continue
+		}
+		if len(s.Request.Header().Values("Warning")) >= maxPolicyWarnings {
+			s.Warn("the remaining policies weren't checked for patterns that match nothing")
+			return
+		}
+
+		ps.warnOfPatterns(ctx, s, change.Edit)
+	}
 }

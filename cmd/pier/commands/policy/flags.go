@@ -102,6 +102,7 @@ const policyHelp = "PATTERN is a repository name, PREFIX/** or **.\n" +
 	"The policies that an owner sets belong to the namespace. They can tighten the administrators'\n" +
 	"--undo, --keep-untagged and --max-scan-age, but never loosen them.\n\n" +
 	"--keep-last orders images by push time, and --keep-versions by the version number in the tag.\n" +
+	"Both count each kind of artifact separately, so a chart or an SBOM never displaces an image.\n" +
 	"Pre-releases such as 2.0-rc1 don't count as versions, and are kept as long as they are higher\n" +
 	"than the lowest release that is kept. A tag with an unknown suffix, such as 2.0-next.1, never\n" +
 	"displaces a release.\n\n" +
