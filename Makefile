@@ -163,7 +163,7 @@ test-image: image ## push to and pull from Pier's container image with Docker, a
 
 # Compose builds the image from source. Beside other tests that would take too long, so the first stage is built ahead.
 .PHONY: test-docker
-test-docker: image clients large-clients ## test Compose, registry clients, proxies and Prometheus, as root
+test-docker: image clients large-clients tool-grype ## test Compose, registry clients, proxies and Prometheus, as root
 	tree=$$(mktemp -d) && git ls-files -z | tar -c --null -T - | tar -x -C $$tree && \
 		docker build -q --target build -t piertest-build-stage -f $$tree/deploy/Dockerfile $$tree && rm -rf $$tree
 	$(E2E_TEST) -timeout 20m ./test/e2e/docker/... ./test/e2e/membership ./test/repo/monitoring

@@ -44,9 +44,7 @@ func buildGrypeDatabaseOf(t *testing.T, known []advisory) {
 
 	// Let Grype import a seed database. The import creates all missing tables, so the test needn't define the schema.
 	seed := filepath.Join(t.TempDir(), "seed.db")
-	run(t, "sqlite3", seed, "CREATE TABLE `db_metadata` (`build_timestamp` datetime NOT NULL,"+
-		"`model` integer NOT NULL,`revision` integer NOT NULL,`addition` integer NOT NULL);"+
-		"INSERT INTO db_metadata VALUES (datetime('now'), 6, 1, 10);")
+	run(t, "sqlite3", seed, ".read testdata/grype-seed.sql")
 	run(t, "grype", "db", "import", seed)
 
 	statements := `

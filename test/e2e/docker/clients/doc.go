@@ -19,8 +19,8 @@
 // pull from a real distribution registry through the cluster. TestClientsShareCachedImagesDuringAnOutage adds BuildKit
 // and containerd 2.
 //
-// The tests have the build tag e2e. They need root, the system's skopeo, podman, containerd and iproute2, and the
-// programs that `make clients large-clients` installs. To find out whether a client or Pier is at fault, run
-// TestClients against another registry by setting PIER_TEST_REGISTRIES to its addresses
+// The tests have the build tag e2e. They need root, the system's skopeo, podman, containerd, iproute2 and sqlite3, and
+// the programs that `make clients large-clients tool-grype` installs. To find out whether a client or Pier is at fault,
+// run TestClients against another registry by setting PIER_TEST_REGISTRIES to its addresses
 // (host:port, separated by commas).
 package clients
