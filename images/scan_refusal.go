@@ -101,7 +101,7 @@ func (e *ScanGateError) howToScan(platform report.Summary, hasLayers bool) strin
 	}
 
 	advice := fmt.Sprintf("wait until %s has scanned %s, then try again", scanner, name)
-	if scan := platform.Newest(report.KindScan); scan != nil && !platform.Scanned {
+	if scan := platform.Newest(report.KindScan); scan != nil && !platform.Scanned && !scan.OfOtherImage {
 		advice += fmt.Sprintf("; the scan by %s doesn't count, because only that scanner's own scans do, and only while "+
 			"it can't push to %s", scan.By, e.Image.Repo)
 	}

@@ -148,6 +148,12 @@ func (s *Scans) admitResult(
 		}
 	}
 
+	// Such a result would replace one that is about the right image.
+	if s.reports.NamesOtherImage(ctx, cmd.Repo, manifest.Layers[0], manifest.Subject.Digest) {
+		return admitted, refuse(Invalid, "the document is about another image than %s@%s; scan that image by its "+
+			"digest, without converting it", cmd.Repo, manifest.Subject.Digest)
+	}
+
 	earlier, err := resultsOf(s.inspector.Inspect(ctx, cmd.Repo), manifest.Subject.Digest, caller.Name)
 	if errors.Is(err, inspect.ErrBudget) {
 		return admitted, refuse(Forbidden, "%v; delete some attachments of %s@%s", err, cmd.Repo, manifest.Subject.Digest)

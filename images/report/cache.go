@@ -1,6 +1,8 @@
 package report
 
 import (
+	"strings"
+
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/cache"
@@ -36,6 +38,9 @@ func (p parsed) size() int {
 	}
 
 	size := headerSize + len(p.entries) + len(p.header.Tool) + len(p.header.ToolName) + len(p.header.Name)
+	for _, names := range p.header.claims {
+		size += len(strings.Join(names, ""))
+	}
 	if built := p.header.Provenance; built != nil {
 		size += len(built.Builder) + len(built.Source) + len(built.Commit)
 	}

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"slices"
@@ -35,6 +36,33 @@ type component struct {
 		Expression string                    `json:"expression"`
 	} `json:"licenses"`
 	Components []*component `json:"components"`
+	Properties properties   `json:"properties"`
+}
+
+// properties holds the little that Pier needs from the properties of a component, which make up most of a document.
+type properties struct {
+	trivyImageID string
+	// isFromSyft reports that Syft has found the package in a layer of an image.
+	isFromSyft bool
+}
+
+// UnmarshalJSON decodes the list only if it has an image ID. It never fails, because all properties are optional.
+func (p *properties) UnmarshalJSON(data []byte) error {
+	const imageID = "aquasecurity:trivy:ImageID"
+
+	p.isFromSyft = bytes.Contains(data, []byte(`"syft:location:0:layerID"`))
+	if !bytes.Contains(data, []byte(imageID)) {
+		return nil
+	}
+
+	var list []struct{ Name, Value string }
+	_ = json.Unmarshal(data, &list)
+	for _, property := range list {
+		if property.Name == imageID {
+			p.trivyImageID = property.Value
+		}
+	}
+	return nil
 }
 
 type vulnerability struct {
@@ -77,6 +105,7 @@ func (d cycloneDX) report() (*Report, error) {
 	report := &Report{Format: "CycloneDX", Packages: packages, Timestamp: firstTime(d.Metadata.Timestamp)}
 	report.setTool(d.tool())
 	report.Kind = d.kind(report.ToolName)
+	d.addClaimTo(report)
 
 	switch report.Kind {
 	case KindSBOM:
@@ -96,6 +125,21 @@ func (d cycloneDX) report() (*Report, error) {
 		}
 	}
 	return report, nil
+}
+
+// addClaimTo records which image the document describes, if any.
+func (d cycloneDX) addClaimTo(report *Report) {
+	image := d.Metadata.Component
+	if image.Type != "container" {
+		return
+	}
+
+	// After the scan of another tool's SBOM, or of SPDX, Grype derives the reference from something else than the ID.
+	imageID := image.Properties.trivyImageID
+	if slices.ContainsFunc(d.Components, func(c *component) bool { return c != nil && c.Properties.isFromSyft }) {
+		imageID = cmp.Or(imageID, image.Ref)
+	}
+	report.addClaim(imageID, image.PURL, image.Version, image.Name)
 }
 
 // kind tells SBOMs, scans and VEX documents apart by their content, because CycloneDX has no field for that.

@@ -268,6 +268,7 @@ func (s *subject) addCandidates(a attachment) {
 		}
 
 		c := candidate{Attached: a.document(header), attachment: a, position: position}
+		c.OfOtherImage = s.namesOtherImage(header, a.Subject)
 		if !slices.ContainsFunc(s.candidates, c.isReplacedBy) {
 			s.candidates = append(s.candidates, c)
 		}
@@ -322,7 +323,7 @@ func (s *subject) isSuperseded(failure *Failure) bool {
 
 	return slices.ContainsFunc(s.found.Documents, func(scan *Attached) bool {
 		isLater := cmp.Or(scan.Created.Compare(failure.Created), scan.Pushed.Compare(failure.Pushed)) > 0
-		return scan.Scanned && isLater && (isOwn(scan) || !hasOwnReport || isCopy)
+		return scan.Scanned && !scan.OfOtherImage && isLater && (isOwn(scan) || !hasOwnReport || isCopy)
 	})
 }
 

@@ -8,6 +8,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/fsm"
 	"pier/images/inspect"
 	"pier/internal/limits"
@@ -63,6 +65,7 @@ type reading struct {
 	*Reader
 	inspection *inspect.Inspection
 	repo       oci.Repo
+	identities map[digest.Digest]identity // see identityOf
 
 	client Client
 	// request ends the waits for blobs and for ordinary turns, and largeWait those for large turns.
@@ -80,6 +83,7 @@ func (r *Reader) newReading(ctx context.Context, repo oci.Repo) *reading {
 		Reader:     r,
 		inspection: inspection,
 		repo:       repo,
+		identities: make(map[digest.Digest]identity),
 		client:     clientOf(ctx),
 		request:    inspection.Request(),
 		largeWait:  inspection.Request(),

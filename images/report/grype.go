@@ -2,6 +2,7 @@ package report
 
 import (
 	"cmp"
+	"encoding/json"
 	"strings"
 )
 
@@ -10,8 +11,22 @@ type grypeJSON struct {
 	Matches        []*grypeMatch                              `json:"matches"`
 	IgnoredMatches []*grypeMatch                              `json:"ignoredMatches"`
 	Descriptor     struct{ Name, Version, Timestamp string }  `json:"descriptor"`
-	Source         struct{ Type string }                      `json:"source"`
+	Source         grypeSource                                `json:"source"`
 	Alerts         []struct{ Alerts []struct{ Type string } } `json:"alertsByPackage"`
+}
+
+type grypeSource struct {
+	Type string
+	// Target is an object for an image, and a text for most other types.
+	Target json.RawMessage
+}
+
+// addClaimTo records which image Grype has scanned. After the scan of an SBOM, the fields hold what that SBOM said.
+func (s grypeSource) addClaimTo(report *Report) {
+	var image struct{ ImageID, ManifestDigest string }
+	if json.Unmarshal(s.Target, &image) == nil {
+		report.addClaim(image.ImageID, image.ManifestDigest)
+	}
 }
 
 type grypeMatch struct {
@@ -66,6 +81,7 @@ func (d grypeJSON) report() (*Report, error) {
 	report.setTool("grype", d.Descriptor.Version)
 	report.Timestamp = firstTime(d.Descriptor.Timestamp)
 	report.OfSource = d.Source.Type == "directory" || d.Source.Type == "file"
+	d.Source.addClaimTo(report)
 
 	for _, pkg := range d.Alerts {
 		for _, alert := range pkg.Alerts {

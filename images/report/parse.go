@@ -39,7 +39,8 @@ type document struct {
 		Payload []byte `json:"payload"`
 	} `json:"dsseEnvelope"`
 
-	// PredicateType and Predicate are set in an in-toto statement.
+	// Subject, PredicateType and Predicate are set in an in-toto statement.
+	Subject       json.RawMessage `json:"subject"`
 	PredicateType string          `json:"predicateType"`
 	Predicate     json.RawMessage `json:"predicate"`
 
@@ -83,7 +84,14 @@ func parse(data []byte, wrappers, elements int) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	return convert()
+
+	report, err := convert()
+	if err != nil {
+		return nil, err
+	}
+
+	report.addClaim("", subjectsOf(d.Subject)...)
+	return report, nil
 }
 
 // converter returns the function that converts the document to a Report, or nil if the format is unknown.

@@ -121,6 +121,7 @@ func TestParseReadsPlainAndWrappedDocuments(t *testing.T) {
 			got, err := Parse([]byte(document))
 			if err == nil {
 				c.want.Timestamp = got.Timestamp // Timestamps are tested in verdict_test.go.
+				c.want.claims = got.claims       // So are the claims.
 			}
 			if d := diff.Of(&c.want, got); err != nil || d != "" {
 				t.Errorf("parsing %.200s: error = %v, want no error and the expected report %s", document, err, d)

@@ -103,6 +103,14 @@ func (r *Reader) Header(ctx context.Context, repo oci.Repo, layer oci.Descriptor
 	return r.newReading(ctx, repo).readHeader(layer)
 }
 
+// NamesOtherImage reports whether the document in a layer is known to be about another image than the given manifest.
+func (r *Reader) NamesOtherImage(ctx context.Context, repo oci.Repo, layer oci.Descriptor, subject digest.Digest) bool {
+	call := r.newReading(ctx, repo)
+
+	header, err := call.readHeader(layer)
+	return err == nil && call.inspection.Has(subject) && call.namesOtherImage(header, subject)
+}
+
 // SayTheSame reports whether the documents in two layers are of the same kind, and have the same findings. SBOMs must
 // also list the same packages. The result is false if one of the documents can't be read.
 func (r *Reader) SayTheSame(ctx context.Context, repo oci.Repo, a, b oci.Descriptor) bool {

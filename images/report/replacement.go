@@ -11,7 +11,7 @@ import (
 // of these conditions must hold, and Attached.replaces checks them in this order:
 //
 //  1. Both documents belong to the same series.
-//  2. The newer document doesn't report a failure.
+//  2. The newer document neither reports a failure, nor names another image.
 //  3. Nothing casts doubt on their authors or their order.
 //  4. The newer document really is later.
 //
@@ -51,10 +51,12 @@ func Earliest(a, b time.Time) time.Time {
 // replaces reports whether a replaces a document in another manifest.
 func (a *Attached) replaces(old *Attached) bool {
 	return a.isInSeriesOf(old) &&
-		!a.Failed &&
+		!a.provesNothing() &&
 		!a.isDoubtfulSuccessorOf(old) &&
 		a.isLaterThan(old)
 }
+
+func (a *Attached) provesNothing() bool { return a.Failed || a.OfOtherImage }
 
 // isInSeriesOf reports whether two documents are editions of the same thing, by the same tool and author. The author is
 // the account that pushed a document, because a document can claim any author.
@@ -116,5 +118,5 @@ func (c candidate) isReplacedBy(newer candidate) bool {
 	}
 
 	isLater := newer.position < c.position && !newer.Created.Before(c.Created)
-	return newer.isInSeriesOf(c.Attached) && !newer.Failed && isLater
+	return newer.isInSeriesOf(c.Attached) && !newer.provesNothing() && isLater
 }

@@ -64,6 +64,8 @@ type Report struct {
 	Provenance *Provenance
 	Chart      *Chart
 
+	claims []claim // what the document and its wrappers say about its image
+
 	// These fields are set only in the reports of a Reader, which load their entries on demand.
 	source   source
 	contents contents

@@ -26,8 +26,8 @@ type sarifRun struct {
 	Invocations       []struct{ ExecutionSuccessful *bool }
 	AutomationDetails struct{ ID string }
 
-	// Trivy sets ImageName for an image, and RootPath for a directory.
-	Properties         struct{ ImageName json.RawMessage }
+	// Trivy sets ImageName and ImageID for an image, and RootPath for a directory.
+	Properties         struct{ ImageName, ImageID json.RawMessage }
 	OriginalURIBaseIDs struct{ RootPath *struct{} }
 }
 
@@ -82,6 +82,7 @@ func (d sarif) report() (*Report, error) {
 		runs = slices.DeleteFunc(runs, func(run *sarifRun) bool { return !run.isScan() })
 	}
 
+	var imageIDs []string
 	for i, run := range runs {
 		if len(run.rules()) > maxEntries || len(report.Findings)+len(run.Results) > maxEntries {
 			return nil, errTooMany
@@ -93,7 +94,10 @@ func (d sarif) report() (*Report, error) {
 		}
 		report.Failed = report.Failed || run.failed()
 		report.Findings = append(report.Findings, run.findings(report.Kind)...)
+		imageIDs = append(imageIDs, string(run.Properties.ImageID))
 	}
+
+	report.addClaim("", imageIDs...)
 	return report, nil
 }
 

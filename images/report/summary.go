@@ -22,6 +22,8 @@ type Attached struct {
 	Platform string
 	// FromPierScan reports that `pier scan run` has attached the document.
 	FromPierScan bool
+	// OfOtherImage reports that the document names another image than Subject. Its findings count, but it proves nothing.
+	OfOtherImage bool
 	// Withheld means that Manifest and Subject must not be shown; see inspect.Attachment.
 	Withheld bool
 

@@ -13,9 +13,16 @@ type trivyJSON struct {
 	ArtifactType  string
 	CreatedAt     string
 	// CycloneDX has a field "metadata". The decoder prefers the field whose case matches.
-	Target  struct{ OS struct{ EOSL bool } } `json:"Metadata"`
+	Target  trivyTarget `json:"Metadata"`
 	Trivy   struct{ Version string }
 	Results []*trivyResult
+}
+
+// trivyTarget describes what Trivy has scanned.
+type trivyTarget struct {
+	OS          struct{ EOSL bool }
+	ImageID     string
+	RepoDigests []string
 }
 
 // trivyResult describes one target, such as the operating system or a lock file.
@@ -66,6 +73,7 @@ func (d trivyJSON) report() (*Report, error) {
 	report.setTool("trivy", d.Trivy.Version)
 	report.Timestamp = firstTime(d.CreatedAt)
 	report.OfSource = d.ArtifactType == "filesystem" || d.ArtifactType == "repository"
+	report.addClaim(d.Target.ImageID, d.Target.RepoDigests...)
 
 	// Releases that record their version list all packages by default, so Trivy has found none in this image.
 	isImageOrSBOM := d.ArtifactType == "container_image" || d.ArtifactType == "cyclonedx" || d.ArtifactType == "spdx"

@@ -28,6 +28,7 @@ const (
 	Outdated      Caveat = "scan is out of date"
 	Undated       Caveat = "scan has no date"
 	ScanFailed    Caveat = "scan failed"
+	OtherImage    Caveat = "report is about another image"
 	Unread        Caveat = "not all reports were read"
 )
 
@@ -76,9 +77,14 @@ func (s Summary) Verdict() (Verdict, []Caveat) {
 // weighScans sets the fields of one platform's summary that say how much its scans prove.
 func (w *walk) weighScans(summary *Summary) {
 	var newest time.Time
+	var hasMisplacedScan bool
 
 	for _, scan := range summary.Documents {
 		if !scan.Scanned || scan.OfSource || !w.trust.countsScan(scan) || !w.isScanOf(scan, summary) {
+			continue
+		}
+		if scan.OfOtherImage {
+			hasMisplacedScan = true
 			continue
 		}
 
@@ -92,6 +98,8 @@ func (w *walk) weighScans(summary *Summary) {
 	}
 
 	switch expiry := newest.Add(w.rules.MaxAge); {
+	case !summary.Scanned && hasMisplacedScan:
+		summary.Weaknesses = append(summary.Weaknesses, OtherImage)
 	case !summary.Scanned:
 	case newest.IsZero():
 		summary.Weaknesses = append(summary.Weaknesses, Undated)

@@ -112,6 +112,27 @@ func (s realScanner) test(t *testing.T, pier string) {
 	}
 }
 
+// Grype names its image differently for each kind of input and each format.
+func TestRealReportsCountOnlyForTheirOwnImage(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("GRYPE_REGISTRY_INSECURE_USE_HTTP", "true")
+	buildGrypeDatabase(t)
+
+	node := startNode(t)
+	scanned := newImage(t, "team/app", "amd64", exampleFiles())
+	must(t, node.Push(scanned))
+	name := "registry:" + strings.TrimPrefix(node.URL(), "http://") + "/team/app"
+
+	sbom := filepath.Join(t.TempDir(), "sbom.json")
+	run(t, "grype", name+":1", "-o", "cyclonedx-json="+sbom)
+
+	for _, input := range []string{name + ":1", name + "@" + scanned.Digest.String(), "sbom:" + sbom} {
+		for _, format := range []string{"json", "cyclonedx-json"} {
+			wantProofOnlyFor(t, node, scanned, format+" of "+input, run(t, "grype", input, "-o", format))
+		}
+	}
+}
+
 // wantSameFindings checks that the counts from `pier scan run` and the results of Pier's search match the scanner's own
 // findings.
 func wantSameFindings(t *testing.T, node *harness.Node, result scan.Result, want map[finding]int) {

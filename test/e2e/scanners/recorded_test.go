@@ -1,11 +1,18 @@
 package scanners
 
 import (
+	"encoding/json"
+	"fmt"
 	"maps"
 	"testing"
 
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
+
+	"pier/api/client"
 	"pier/cmd/pier/scan"
 	"pier/images/report"
+	"pier/test/kit/harness"
+	"pier/test/kit/image"
 )
 
 // exampleCounts is the number of findings of each severity in the example image.
@@ -58,4 +65,40 @@ func unknownAsLow(findings map[finding]int) map[finding]int {
 		rated[f] = count
 	}
 	return rated
+}
+
+func TestRecordedReportsCountOnlyForTheirOwnImage(t *testing.T) {
+	var grype struct {
+		Source struct{ Target struct{ Config []byte } }
+	}
+	must(t, json.Unmarshal(recorded(t, "grype.json"), &grype))
+
+	// The reports identify the image by its configuration, so any layer will do.
+	config, layer := image.NewBlob(v1.MediaTypeImageConfig, grype.Source.Target.Config), image.RandomLayer(10)
+	manifest := image.Manifest{Config: config.Descriptor, Layers: image.Descriptors(layer)}.Build()
+	scanned := harness.Image{
+		Tag: "1", Blobs: image.ByDigest(layer, config), Manifest: manifest.Body, Digest: manifest.Digest,
+	}
+
+	node := startNode(t)
+	for _, name := range []string{"grype.json", "grype.cdx.json", "trivy.json", "trivy.cdx.json", "trivy.sarif.json"} {
+		wantProofOnlyFor(t, node, scanned, name, recorded(t, name))
+	}
+}
+
+// wantProofOnlyFor attaches a report to a copy of the scanned image and to another image. Only the first may then count
+// as scanned.
+func wantProofOnlyFor(t *testing.T, node *harness.Node, scanned harness.Image, what string, document []byte) {
+	for wantUnscanned, img := range []harness.Image{scanned, harness.NewImage("", "1", 10)} {
+		img.Repo = fmt.Sprintf("copy/%x", image.RandomBytes(8))
+		must(t, node.Push(img))
+		must(t, node.Push(harness.NewAttachment(img, "application/vnd.vuln+json", document)))
+
+		found, err := client.Find.Do(t.Context(), node.Control(), client.FindRequest{Severity: "low", Pattern: img.Repo})
+		must(t, err)
+		if found.Searched.NotScanned != wantUnscanned || len(found.Matches) == 0 {
+			t.Errorf("%s: the search covered %+v with %d matches, want %d unscanned images and the report's findings",
+				what, found.Searched, len(found.Matches), wantUnscanned)
+		}
+	}
 }

@@ -22,7 +22,7 @@ import (
 )
 
 // replay is a fake scanner command. It prints a recorded Grype report, whose findings add up to exampleCounts.
-const replay = "cat testdata/grype.json"
+const replay = "testdata/bin/replay testdata/grype.json"
 
 // unknownTool is a command that prints an empty SARIF report from an unknown tool, which might not be a scanner at all.
 const unknownTool = `echo '{"runs":[{"tool":{"driver":{"name":"Other"}},"results":[]}]}'`
@@ -170,7 +170,7 @@ func TestCleanScansHaveNoFindingsInEveryFormat(t *testing.T) {
 
 	for _, tool := range scan.Tools {
 		for _, extension := range extensions {
-			s.wantScanCounts(s.options("cat testdata/"+tool+"-clean"+extension), tally{})
+			s.wantScanCounts(s.options("testdata/bin/replay testdata/"+tool+"-clean"+extension), tally{})
 		}
 	}
 
@@ -188,10 +188,10 @@ func TestUnnamedCommandReplacesOnlyTheSameTool(t *testing.T) {
 	}
 
 	s.wantScanCounts(unnamed(replay), exampleCounts)
-	if result := s.run(unnamed("cat testdata/trivy-clean.json"))[0]; !strings.Contains(result.Error, "would replace") {
+	if result := s.run(unnamed("testdata/bin/replay testdata/trivy-clean.json"))[0]; !strings.Contains(result.Error, "would replace") {
 		t.Errorf("unnamed scan with another tool = %+v, want a refusal to replace the report", result)
 	}
-	s.wantScanCounts(unnamed("cat testdata/grype-clean.json"), tally{})
+	s.wantScanCounts(unnamed("testdata/bin/replay testdata/grype-clean.json"), tally{})
 }
 
 func TestDifferentlyNamedScannersKeepSeparateReports(t *testing.T) {
@@ -199,7 +199,7 @@ func TestDifferentlyNamedScannersKeepSeparateReports(t *testing.T) {
 	first := s.options(replay)
 	s.wantScanCounts(first, exampleCounts)
 
-	second := s.options("cat testdata/grype-clean.json")
+	second := s.options("testdata/bin/replay testdata/grype-clean.json")
 	second.Scanner.Name = "second"
 	s.wantScanCounts(second, tally{})
 
@@ -217,7 +217,7 @@ func TestScannerGetsTheImageButNoCredentials(t *testing.T) {
 	t.Setenv("REPORT", "testdata/grype.json")
 
 	o := s.options(`! env | grep hunter2 && grep -q "$PIER_SCAN_DIGEST" "$PIER_SCAN_LAYOUT/index.json" && ` +
-		`test -s "$PIER_SCAN_LAYOUT/blobs/sha256/` + s.image.AnyBlob().Encoded() + `" && cat "$REPORT"`)
+		`test -s "$PIER_SCAN_LAYOUT/blobs/sha256/` + s.image.AnyBlob().Encoded() + `" && testdata/bin/replay "$REPORT"`)
 	o.Scanner.Env = []string{"REPORT"}
 	s.wantScanCounts(o, exampleCounts)
 }

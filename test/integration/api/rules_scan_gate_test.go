@@ -248,3 +248,23 @@ func TestCleanReleaseCanBeRestoredAndRenamed(t *testing.T) {
 		g.Must(client.RenameRepository.Run(t.Context(), g.lead.api, rename))
 	})
 }
+
+func TestReportOfAnotherImageOpensNoGate(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := startGatedSite(t)
+		g.setGate(client.Policy{ScannedTags: []string{"v*"}, FailOn: "critical", AllowUnknown: true})
+
+		// Pier refuses such a report from a scanner, so the account attaches it while it may still push.
+		img := harness.NewImage("prod/app", "candidate", 10)
+		source := `"source":{"type":"image","target":{"imageID":"sha256:` + strings.Repeat("a", 64) + `"}},`
+		both := g.addAccount(g.operator, "both", "", "scan:**", "push:**")
+		g.Must(both.Push(newScanReport(img, source)))
+		g.Must(client.RevokeGrant.Run(t.Context(), g.operator, client.Grant{Subject: "both", Right: "push", Pattern: "**"}))
+
+		g.Must(g.lead.Push(img))
+		g.wantRelease(img, "report is about another image")
+
+		g.Must(g.scanner.Push(newScanReport(img, "")))
+		g.wantRelease(img, "")
+	})
+}

@@ -137,7 +137,7 @@ func TestHelmCommandsNameAVersionOrADigest(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		command := "helm pull oci://" + f.Nodes[0].Address() + "/web"
 
-		chart := apitest.File{Type: report.ChartType, Content: readReportFile(f, "chart.tgz"), Tag: "1.2.3-rc.1_build.7"}
+		chart := apitest.File{Type: report.ChartType, Content: f.RecordedReport("chart.tgz"), Tag: "1.2.3-rc.1_build.7"}
 		d := f.PushFile("web", chart)
 		f.See(f.Nodes[0], "/web:"+chart.Tag, 200, "", command+" --version 1.2.3-rc.1&#43;build.7")
 

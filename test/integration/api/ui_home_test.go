@@ -95,7 +95,7 @@ func TestHomeShowsOnlyWhatVisitorsMayPull(t *testing.T) {
 		n := f.Nodes[0]
 
 		image := f.PushArtifact("pay/vault", apitest.Runnable("1"))
-		scan := readReportFile(f, "grype.sarif.json")
+		scan := f.RecordedReport("grype.sarif.json")
 		f.PushFile("pay/vault", apitest.File{Type: "application/sarif+json", Name: "a.json", Content: scan, Subject: image})
 		f.PushArtifact("pay/docs", apitest.Runnable("1"))
 		f.PushArtifact("base/go", apitest.Runnable("1"))

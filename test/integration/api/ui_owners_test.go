@@ -176,7 +176,7 @@ func TestOwnerDismissesAFinding(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		d := f.PushConfigured("pay/app", "1", imageConfig, `{"os":"linux","architecture":"amd64"}`, "layer")
-		f.PushFile("pay/app", apitest.File{Type: cycloneDX, Content: readReportFile(f, "grype.cdx.json"), Subject: d})
+		f.PushFile("pay/app", apitest.File{Type: cycloneDX, Content: f.RecordedReport("grype.cdx.json"), Subject: d})
 		f.User("root", "admin:**")
 		f.User("olga", "owner:pay/**")
 		f.User("quinn", "push:pay/**")

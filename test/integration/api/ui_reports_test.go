@@ -2,7 +2,6 @@ package api
 
 import (
 	"bytes"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -22,13 +21,6 @@ import (
 
 const cycloneDX = "application/vnd.cyclonedx+json"
 
-// readReportFile returns the content of a file in the testdata of package report.
-func readReportFile(f *apitest.Fixture, name string) []byte {
-	data, err := os.ReadFile("../../../images/report/testdata/" + name)
-	f.Must(data, err)
-	return data
-}
-
 func TestPagesShowScanReportsAndSBOMs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 2, nil)
@@ -41,12 +33,12 @@ func TestPagesShowScanReportsAndSBOMs(t *testing.T) {
 			a := apitest.File{Type: kind, Name: "report.json", Content: content, Subject: image, User: "root"}
 			return "/team/app@" + f.PushFile("team/app", a).String()
 		}
-		sbom := attach("application/spdx+json", readReportFile(f, "syft.spdx.json"))
+		sbom := attach("application/spdx+json", f.RecordedReport("syft.spdx.json"))
 		f.See(n, "/team/app:1.0", 200, session, "Not scanned", "3 packages", "!Findings")
 		f.See(n, "/team/app", 200, session, "not scanned", "!no findings")
 		f.See(n, sbom, 200, session, "pyopenssl", "24.0.0", "Apache-2.0", `Attached to <a href="/team/app:1.0">`)
 
-		hostile := bytes.ReplaceAll(readReportFile(f, "grype.sarif.json"), []byte("leaks a header"), []byte("<script>"))
+		hostile := bytes.ReplaceAll(f.RecordedReport("grype.sarif.json"), []byte("leaks a header"), []byte("<script>"))
 		attach("application/sarif+json", hostile)
 		f.See(n, "/team/app", 200, session, "reading a report", "!critical", "!not scanned")
 		synctest.Wait()
@@ -61,7 +53,7 @@ func TestPagesShowScanReportsAndSBOMs(t *testing.T) {
 		f.See(n, "/team/app:1.0", 200, session, "1 report can&#39;t be read", "CVE-2026-1234")
 		f.See(n, broken, 200, session, "invalid document", "report.json")
 
-		attach(cycloneDX, readReportFile(f, "grype-none.cdx.json"))
+		attach(cycloneDX, f.RecordedReport("grype-none.cdx.json"))
 		for _, path := range []string{"/team/app:1.0", "/team/app"} {
 			f.See(n, path, 200, session, "1 report can&#39;t be read", "!no findings")
 		}
@@ -77,7 +69,7 @@ func TestDismissedFindingsStayVisible(t *testing.T) {
 		n := f.Nodes[0]
 		d := f.PushConfigured("app", "1", imageConfig, `{"os":"linux","architecture":"amd64"}`, "layer")
 
-		f.PushFile("app", apitest.File{Type: cycloneDX, Content: readReportFile(f, "grype.cdx.json"), Subject: d})
+		f.PushFile("app", apitest.File{Type: cycloneDX, Content: f.RecordedReport("grype.cdx.json"), Subject: d})
 		f.See(n, "/-/find?text=critical", 200, "", "flask", "!CVE-2026-2345")
 		f.See(n, "/-/find?severity=low&fixable=true", 200, "", "CVE-2026-2345", "!CVE-2026-3456")
 
@@ -115,7 +107,7 @@ func TestPagesFindTheReportsOfEachPlatform(t *testing.T) {
 			`{"predicateType":"https://slsa.dev/provenance/v0.2","predicate":{"invocation":{"configSource":
 			{"uri":"https://git.lan/app","digest":{"sha1":"c0ffee"}}}}}`)})
 		scan := f.PushFile("app", apitest.File{
-			Type: "application/vnd.dsse.envelope.v1+json", Content: readReportFile(f, "cosign.bundle.json"),
+			Type: "application/vnd.dsse.envelope.v1+json", Content: f.RecordedReport("cosign.bundle.json"),
 			Tag: "sha256-" + arm.Encoded() + ".att",
 		})
 		attestation := entry(built, "unknown", "unknown")
@@ -138,7 +130,7 @@ func TestPagesFindTheReportsOfEachPlatform(t *testing.T) {
 func TestChartArchiveIsNamedByTitleMetadataOrDigest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
-		chart := readReportFile(f, "chart.tgz")
+		chart := f.RecordedReport("chart.tgz")
 		invalid := []byte("not an archive")
 		shortDigest := html.Short(digest.FromBytes(invalid).String())
 
@@ -160,7 +152,7 @@ func TestPagesShowHelmChartsAndOfferDownloads(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
-		f.PushFile("team/web", apitest.File{Type: report.ChartType, Content: readReportFile(f, "chart.tgz"), Tag: "1"})
+		f.PushFile("team/web", apitest.File{Type: report.ChartType, Content: f.RecordedReport("chart.tgz"), Tag: "1"})
 		page := f.See(n, "/team/web:1", 200, "", "The shop&#39;s web server", "!<b>2</b>", "replicas: 1", ".tgz</a>")
 		if top, _, _ := strings.Cut(string(page.Content), ".tgz"); !strings.Contains(top, "<code>replicas</code>") {
 			t.Error("the chart's page has no rendered README above the archive link, want the README first")
@@ -193,7 +185,7 @@ func TestPagesShowHelmChartsAndOfferDownloads(t *testing.T) {
 func TestPageDoesNotRevealTheReportOfAnotherRepository(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
-		n, scan := f.Nodes[0], readReportFile(f, "grype.cdx.json")
+		n, scan := f.Nodes[0], f.RecordedReport("grype.cdx.json")
 		f.PushFile("secret", apitest.File{Type: cycloneDX, Content: scan, Tag: "1"})
 		f.See(n, "/secret:1", 200, "", "CVE-2026-1234")
 		body := bytes.Replace(f.Do("GET", "/v2/secret/manifests/1", nil).Content, []byte(`"annotations"`),
