@@ -30,7 +30,8 @@ func scanCollector(findings *overview.Overview) collectorFunc {
 		lastSuccess := max(tally.LastScan.Unix(), 0)
 		out.gauge("pier_scan_last_success_timestamp_seconds", float64(lastSuccess),
 			"Time of the newest report from `pier scan run`, or 0 if all scans have failed.")
-		out.gauge("pier_scan_images", float64(tally.Images), "Images that have a tag or are in use.")
+		out.gauge("pier_scan_images", float64(tally.Images),
+			"Live images: those that have a tag, are in use, or were pulled within 30 days.")
 		out.gauge("pier_scan_unscanned_images", float64(tally.Unscanned), "Images without a successful vulnerability scan.")
 		out.gauge("pier_scan_incomplete_images", float64(tally.Incomplete),
 			"Images without a recent, complete scan. Their verdict is unknown, unless they have findings.")
@@ -49,7 +50,7 @@ func scanCollector(findings *overview.Overview) collectorFunc {
 func writeVulnerableImages(out metricWriter, tally overview.Tally) {
 	for severity, count := range tally.BySeverity {
 		out.with("severity", report.Severity(severity).String()).gauge("pier_scan_vulnerable_images", float64(count),
-			"Images that have a tag or are in use, by the severity of their worst finding that isn't dismissed.")
+			"Live images, by the severity of their worst finding that isn't dismissed.")
 	}
 	out.gauge("pier_scan_critical_images_in_use", float64(tally.CriticalInUse),
 		"Images in use that have critical findings.")

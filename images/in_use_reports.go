@@ -7,11 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/opencontainers/go-digest"
-
 	"pier/fsm"
 	"pier/images/propose"
-	"pier/images/report"
 	"pier/internal/oci"
 	"pier/internal/pattern"
 )
@@ -223,34 +220,4 @@ func (l InUseList) toCommand() (fsm.Command, error) {
 		return fsm.PutLargeDocument{Document: document}, nil
 	}
 	return fsm.PutDocument{Document: document, Overwrite: true}, err
-}
-
-// InUseScope returns a scope that limits a search to the images in use. It fails only if the state can't be read.
-func (c *Catalog) InUseScope(viewer Viewer) (*report.Scope, error) {
-	lists, err := InUseLists(c.state)
-	if err != nil {
-		return nil, err
-	}
-
-	var usage Usage
-	enter := func(repo oci.Repo) (err error) {
-		usage, err = UsageIn(c.state, lists, repo)
-		return err
-	}
-
-	untagged := func(repo oci.Repo) ([]digest.Digest, error) {
-		refs, err := usage.Untagged(c.state, repo)
-		digests := make([]digest.Digest, len(refs))
-		for i, ref := range refs {
-			digests[i] = ref.Digest
-		}
-		return digests, err
-	}
-
-	return &report.Scope{
-		Enter:          enter,
-		Includes:       func(repo oci.Repo, d digest.Digest) bool { return len(usage.Of(repo, "", d)) > 0 },
-		Untagged:       untagged,
-		MaySeeUntagged: viewer.MayPush,
-	}, nil
 }

@@ -42,6 +42,8 @@ type ScanTarget struct {
 	// Platform is empty unless an index names the image's platform.
 	Platform string
 	InUse    bool
+	// IsPulled reports that only a pull makes the image live.
+	IsPulled bool
 	// Results maps each role, such as model.ScanReport, to the latest result of the query's author and tool.
 	Results map[string]ScanResult
 	// OnlySBOM reports that the layers are missing, so that the SBOM has to be scanned.
@@ -59,7 +61,8 @@ type TargetQuery struct {
 	IgnoreUse bool
 	// TagPattern, unless it is empty, leaves out the images to which no matching tag leads.
 	TagPattern string
-	// SkipUntagged leaves out the images that are targets only because of a gate, and OnlyUntagged all others.
+	// SkipUntagged leaves out the images that have no tag and aren't in use. OnlyUntagged selects those of them that are
+	// under a gate.
 	SkipUntagged, OnlyUntagged bool
 }
 
@@ -77,7 +80,7 @@ type TargetPage struct {
 	scans    *Scans
 	query    TargetQuery
 	lists    []InUseList
-	usage    Usage         // of the current repository
+	live     Liveness      // of the current repository
 	isGated  bool          // whether the current repository has a release gate
 	rules    fsm.ScanRules // of the current repository
 	examined int
@@ -96,8 +99,8 @@ func (s *Scans) NewTargetPage(query TargetQuery) (*TargetPage, error) {
 	return &TargetPage{scans: s, query: query, lists: lists, began: time.Now()}, nil
 }
 
-// Repository adds the images of a repository that are tagged or in use, starting after a digest, which may be empty.
-// Under a release gate it adds the untagged ones too, because they need a scan before they can get a tag.
+// Repository adds the live images of a repository, starting after a digest, which may be empty. Under a release gate it
+// adds all untagged ones, because they need a scan before they can get a tag.
 //
 // Repository reports whether the page can take more. It fails if ctx ends or the state can't be read.
 func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest.Digest) (bool, error) {
@@ -106,7 +109,7 @@ func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest
 	}
 
 	isExcluded := p.scans.gate.mirrors().CheckPull(repo) != nil
-	hasNoTargets := (p.query.OnlyInUse && len(p.usage.listed) == 0) || (p.query.OnlyUntagged && !p.isGated)
+	hasNoTargets := (p.query.OnlyInUse && len(p.live.listed) == 0) || (p.query.OnlyUntagged && !p.isGated)
 	if isExcluded || hasNoTargets {
 		return true, nil
 	}
@@ -136,7 +139,7 @@ func (p *TargetPage) Repository(ctx context.Context, repo oci.Repo, after digest
 	return p.Next == "", nil
 }
 
-// enter looks up which images of a repository are in use, and its rules about scans.
+// enter looks up which images of a repository are live, and its rules about scans.
 func (p *TargetPage) enter(repo oci.Repo) error {
 	gates, err := p.scans.state.ScanGates(repo)
 	if err != nil {
@@ -149,7 +152,7 @@ func (p *TargetPage) enter(repo oci.Repo) error {
 		return err
 	}
 
-	p.usage, err = UsageIn(p.scans.state, p.lists, repo)
+	p.live, err = LivenessIn(p.scans.state, p.scans.inspector, p.lists, repo)
 	return err
 }
 
@@ -222,6 +225,9 @@ func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d, named
 	if err := p.findTagsAndUse(&target, indexes); err != nil {
 		return err
 	}
+	if len(target.Tags) == 0 && !target.InUse {
+		p.findPull(&target, indexes)
+	}
 	if named != "" {
 		target.Images = []digest.Digest{named}
 	}
@@ -272,7 +278,7 @@ func (p *TargetPage) wants(target ScanTarget, isNamed bool) bool {
 	case target.InUse || isTagged || isNamed:
 		return !p.query.OnlyUntagged
 	default:
-		return p.isGated && !p.query.SkipUntagged
+		return (p.isGated || target.IsPulled) && !p.query.SkipUntagged
 	}
 }
 
@@ -302,7 +308,7 @@ func (p *TargetPage) countMissingPlatforms(inspection *inspect.Inspection, index
 // findTagsAndUse sets the Tags, Images and InUse fields of a target that the given indexes contain.
 func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest) error {
 	for _, d := range append([]digest.Digest{target.Digest}, indexes...) {
-		isInUse := len(p.usage.Of(target.Repo, "", d)) > 0
+		isInUse := len(p.live.Of(target.Repo, "", d)) > 0
 		target.InUse = target.InUse || isInUse
 
 		tags, err := p.scans.imageTags(target.Repo, d, p.query.TagPattern, maxTargetTags)
@@ -325,6 +331,16 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 		}
 	}
 	return nil
+}
+
+// findPull sets the IsPulled and Images fields of a target if it, or one of the indexes that contain it, has been pulled
+// recently. An index is preferred, because its VEX statements apply too.
+func (p *TargetPage) findPull(target *ScanTarget, indexes []digest.Digest) {
+	images := append(slices.Clone(indexes), target.Digest)
+	if i := slices.IndexFunc(images, p.live.isPulled); i >= 0 {
+		target.IsPulled = true
+		target.Images = []digest.Digest{images[i]}
+	}
 }
 
 // imageTags returns tags of a manifest that match a pattern, which may be empty, and that aren't those of an

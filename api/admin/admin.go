@@ -175,7 +175,7 @@ func New(
 		allowlist{guard}.routes(),
 		inUse.routes(),
 		pulls.routes(),
-		scanTargets{state: state, scans: all.Scans}.routes(),
+		scanTargets{state: state, scans: all.Scans, leases: all.Leases}.routes(),
 		scrub{node: node, state: state, blobs: blobs, bucket: buckets.bucket}.routes(),
 		compaction{node: node, state: state}.routes(),
 		ownerLimits{accessGuard: guard, webhooks: o.Webhooks}.routes(),

@@ -15,6 +15,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/inspect"
+	"pier/images/propose"
 	"pier/images/report"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -23,8 +24,9 @@ import (
 
 // scanTargets tells scanners which images there are to scan.
 type scanTargets struct {
-	state *fsm.State
-	scans *images.Scans
+	state  *fsm.State
+	scans  *images.Scans
+	leases *images.Leases
 }
 
 func (st scanTargets) routes() []route {
@@ -41,6 +43,13 @@ func (st scanTargets) list(
 
 	if in.InUse && !s.SeesInUse() {
 		return client.ScanTargets{}, httpguard.ErrLogin
+	}
+
+	dependsOnPulls := in.Reference == "" && in.Tag == "" && !in.InUse && !in.SkipUntagged && !in.OnlyUntagged
+	if dependsOnPulls && in.After == "" {
+		if err := awaitRecentPulls(ctx, s, st.leases); err != nil {
+			return client.ScanTargets{}, err
+		}
 	}
 
 	query := images.TargetQuery{
@@ -72,6 +81,23 @@ func (st scanTargets) list(
 		Now:       time.Now().UTC(),
 		Next:      page.Next,
 	}, nil
+}
+
+// pullsTimeout limits the wait for the nodes' latest pulls. A node that is too slow reports them within a minute.
+const pullsTimeout = time.Second
+
+// awaitRecentPulls brings the pulls of the last moments into this node's state, because each of them may have made an
+// image live.
+func awaitRecentPulls(ctx context.Context, s *httpguard.Session, leases *images.Leases) error {
+	if s.Stale != nil {
+		return nil
+	}
+
+	briefly, cancel := context.WithTimeout(ctx, pullsTimeout)
+	defer cancel()
+
+	_, _ = leases.GatherPulls(briefly) // A search must also work while a node is down, or the disks are full.
+	return s.Wait(ctx, propose.LatestOrStale)
 }
 
 // checkRequest returns the request's pattern. It refuses a request that could only get an empty list, which a scanner
@@ -164,6 +190,7 @@ func clientScanTarget(target images.ScanTarget) client.ScanTarget {
 		Images:     toStrings(target.Images),
 		Platform:   target.Platform,
 		InUse:      target.InUse,
+		Pulled:     target.IsPulled,
 		OnlySBOM:   target.OnlySBOM,
 		Expiring:   target.Expiring,
 		SBOM:       attachment(model.ScanSBOM),

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -37,16 +38,13 @@ func (f Finder) Find(ctx context.Context, s *httpguard.Session, in client.FindRe
 		return client.Found{}, err
 	}
 
-	var scope *report.Scope
-	if in.InUse {
-		if !s.SeesInUse() {
-			return client.Found{}, httpguard.ErrLogin
-		}
+	if in.InUse && !s.SeesInUse() {
+		return client.Found{}, httpguard.ErrLogin
+	}
 
-		scope, err = f.images.Catalog.InUseScope(s)
-		if err != nil {
-			return client.Found{}, err
-		}
+	scope, err := f.prepareScope(ctx, s, in)
+	if err != nil {
+		return client.Found{}, err
 	}
 
 	query := report.Query{Text: in.Text, Severity: in.Severity, Fixable: in.Fixable}
@@ -88,9 +86,19 @@ func (f Finder) Find(ctx context.Context, s *httpguard.Session, in client.FindRe
 	return withResults(found, search), err
 }
 
+func (f Finder) prepareScope(ctx context.Context, s *httpguard.Session, in client.FindRequest) (report.Scope, error) {
+	if in.After == "" && !in.InUse {
+		if err := awaitRecentPulls(ctx, s, f.images.Leases); err != nil {
+			return nil, err
+		}
+	}
+	return f.images.Catalog.SearchScope(s, in.InUse)
+}
+
 func withResults(found client.Found, search *report.Search) client.Found {
 	found.Matches = convertAll(search.Matches, clientMatch)
 	found.Searched = client.Searched(search.Coverage)
+	found.Vulnerabilities = slices.Sorted(maps.Keys(search.Vulnerabilities))
 	found.Next = search.Next
 	return found
 }

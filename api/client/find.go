@@ -1,11 +1,14 @@
 package client
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // FindRequest asks for one page of a search through scan reports and SBOMs.
 type FindRequest struct {
-	// Text is a complete vulnerability ID or alias, part of a package name, or a severity. Case is ignored. It is
-	// required unless `severity` or `fixable` is set.
+	// Text is a complete vulnerability ID or alias, part of a package name, or a severity. Case is ignored, and so is
+	// punctuation in the name of a package. It is required unless `severity` or `fixable` is set.
 	Text string `json:"text,omitempty"`
 	// Severity selects the vulnerabilities that are rated at least `unknown`, `low`, `medium`, `high` or `critical`, and
 	// that haven't been dismissed.
@@ -16,8 +19,7 @@ type FindRequest struct {
 	Pattern string `json:"pattern,omitempty"`
 	// After is the `next` cursor of the previous page. Omit it for the first page.
 	After string `json:"after,omitempty"`
-	// InUse searches only the images on in-use lists, including untagged ones. If the caller may not push, untagged
-	// images are counted as `unreadable` instead. The caller must have logged in.
+	// InUse searches only the images on in-use lists, including untagged ones. The caller must have logged in.
 	InUse bool `json:"in_use,string,omitempty"`
 	// Complete lists up to 10,000 matches for each image, instead of 100.
 	Complete bool `json:"complete,string,omitempty"`
@@ -27,6 +29,9 @@ type FindRequest struct {
 type Found struct {
 	// Matches lists the packages that were found. It can be empty even if more pages follow.
 	Matches []Match `json:"matches"`
+	// Vulnerabilities lists each vulnerability that was found and isn't dismissed once, by its CVE if it has one. It also
+	// covers the matches that were cut.
+	Vulnerabilities []string `json:"vulnerabilities,omitempty"`
 	// Aliases lists other IDs of the vulnerability that were searched for too, from reports that the caller may read.
 	Aliases []string `json:"aliases,omitempty"`
 	// Names lists the package names that were searched for, if the text also had a version. The matches then include
@@ -65,13 +70,18 @@ type Searched struct {
 	// NoPackageList is the number of images that lack a list of packages, such as an SBOM, for a platform. It is set
 	// only in a search for a package.
 	NoPackageList int `json:"no_package_list,omitempty"`
+	// Withheld is the number of untagged images that are live, but weren't searched because the caller may not push.
+	Withheld int `json:"withheld,omitempty"`
+	// Idle is the number of untagged images that weren't searched, because they aren't in use and haven't been pulled for
+	// 30 days. The other fields don't count them. It isn't set with `in_use`.
+	Idle int `json:"idle,omitempty"`
 }
 
 // Match is a package that a search found in an image.
 type Match struct {
 	// Repository is the name of the image's repository.
 	Repository string `json:"repository"`
-	// Tags lists up to ten of the image's tags. It is empty for an untagged image from an in-use list.
+	// Tags lists up to ten of the image's tags. It is empty for an untagged image.
 	Tags []string `json:"tags"`
 	// Digest is the digest of the image.
 	Digest string `json:"digest"`
@@ -124,6 +134,9 @@ type Dismissal struct {
 // Add merges the next page of results into f, and advances f.Next.
 func (f *Found) Add(page Found) {
 	f.Matches = append(f.Matches, page.Matches...)
+	f.Vulnerabilities = append(f.Vulnerabilities, page.Vulnerabilities...)
+	slices.Sort(f.Vulnerabilities)
+	f.Vulnerabilities = slices.Compact(f.Vulnerabilities)
 	f.Next = page.Next
 	f.Aliases = page.Aliases
 	f.Names = page.Names
@@ -140,7 +153,10 @@ func (f *Found) Add(page Found) {
 	f.Searched.ScanFailed += page.Searched.ScanFailed
 	f.Searched.UnreadableReports += page.Searched.UnreadableReports
 	f.Searched.OmittedReports += page.Searched.OmittedReports
+	f.Searched.Withheld += page.Searched.Withheld
+	f.Searched.Idle += page.Searched.Idle
 }
 
-// Find searches the current scan reports and SBOMs of the tagged images that the caller may pull.
+// Find searches the current scan reports and SBOMs of the live images that the caller may pull: those that have a
+// tag, are in use, or were pulled within the last 30 days.
 var Find = Call[FindRequest, Found]{Path: "/find", Right: LoggedIn, Read: true}

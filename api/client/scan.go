@@ -29,9 +29,9 @@ type ScanTargetsRequest struct {
 	Tag string `json:"tag,omitempty"`
 	// InUse lists only the images on in-use lists.
 	InUse bool `json:"in_use,string,omitempty"`
-	// SkipUntagged leaves out the images that are listed only because their repository has a release gate.
+	// SkipUntagged leaves out the images that have no tag and aren't in use.
 	SkipUntagged bool `json:"skip_untagged,string,omitempty"`
-	// OnlyUntagged lists only the images that `skip_untagged` leaves out, which is much faster than listing all images.
+	// OnlyUntagged lists only those images, and only in repositories with a release gate, which is much faster.
 	OnlyUntagged bool `json:"only_untagged,string,omitempty"`
 	// After is the `next` cursor of the previous page. Omit it for the first page.
 	After string `json:"after,omitempty"`
@@ -68,6 +68,8 @@ type ScanTarget struct {
 	Platform string `json:"platform,omitempty"`
 	// InUse is true if an in-use list names the image, or an index that contains it.
 	InUse bool `json:"in_use,omitempty"`
+	// Pulled is true if the image has no tag and isn't in use, but was pulled within the last 30 days.
+	Pulled bool `json:"pulled,omitempty"`
 	// OnlySBOM is true if the image's layers have been evicted, so that only its SBOM can be scanned.
 	OnlySBOM bool `json:"only_sbom,omitempty"`
 	// Expiring is true if the report has reached half of the age that a policy allows, and should be renewed.
@@ -94,9 +96,9 @@ type ScanAttachment struct {
 	Annotations map[string]string `json:"annotations,omitempty"`
 }
 
-// ListScanTargets lists the container images that are tagged or in use, and whose layers are stored. It covers the
-// repositories on which the caller has the scan or the push permission, and fetches nothing from an upstream.
-// In a repository with a release gate, it also lists the untagged images.
+// ListScanTargets lists the live container images whose layers are stored. It covers the repositories on which the
+// caller has the scan or the push permission, and fetches nothing from an upstream. In a repository with a release
+// gate, it lists all untagged images too.
 var ListScanTargets = Call[ScanTargetsRequest, ScanTargets]{
 	Path: "/scan/targets", Stability: Internal, Right: LoggedIn, Read: true,
 }

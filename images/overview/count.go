@@ -27,14 +27,16 @@ const (
 // countedRepo is what the overview knows about a repository. It is immutable once it has been stored.
 type countedRepo struct {
 	basis overviewBasis
-	// images holds the tagged images in the order of their first tags, and then the untagged ones that are in use.
+	// images holds the tagged images in the order of their first tags, and then the untagged ones that are live.
 	images           []countedImage
 	tagged, untagged Tally
+	pulled           int       // how many of the untagged images have been pulled recently
 	indexed          int       // how many vulnerability IDs the images hold
 	attachmentTags   uint64    // how many tags such as sha256-….sig the repository has
 	retry            time.Time // when to read unavailable content again; zero if there is none
-	expires          time.Time // when the first verdict changes by itself; zero if none will
+	expires          time.Time // when the first verdict changes, or an image stops being live; zero if none will
 	rules            uint64    // a checksum of the repository's fsm.ScanRules
+	live             uint64    // a checksum of the untagged images
 }
 
 func (r *countedRepo) isCurrent(basis overviewBasis) bool {
@@ -69,9 +71,9 @@ type overviewCounter struct {
 // repoCounter counts one repository.
 type repoCounter struct {
 	*overviewCounter
-	name  oci.Repo
-	rule  fsm.SignerRule
-	usage images.Usage
+	name oci.Repo
+	rule fsm.SignerRule
+	live images.Liveness
 
 	previous, result *countedRepo
 	known            map[uint64]*countedImage // the images of previous, by key
@@ -101,28 +103,39 @@ func (c *overviewCounter) count(ctx context.Context, name oci.Repo) (*countedRep
 	}
 	checksum := maphash.String(c.seed, fmt.Sprint(rules))
 
-	// A change to the allowlist or the policies of other repositories needs no recount.
-	if previous != nil && previous.rules == checksum {
+	live, err := images.LivenessIn(c.state, c.inspector, inputs.lists, name)
+	if err != nil {
+		return nil, err
+	}
+
+	untagged, err := c.listUntagged(ctx, live)
+	if err != nil {
+		return nil, err
+	}
+
+	// Most pulls need no recount, and neither does a change to the allowlist or the policies of other repositories.
+	if previous != nil && previous.rules == checksum && previous.live == untagged.checksum {
 		unaffected := *previous
 		unaffected.basis.rules = basis.rules
+		unaffected.basis.pulled = basis.pulled
+		unaffected.pulled = untagged.pulled
 		if unaffected.isCurrent(basis) {
 			return &unaffected, nil
 		}
 	}
 
 	counter := c.newRepoCounter(name, basis, previous)
+	counter.live = live
 	counter.result.rules = checksum
+	counter.result.live = untagged.checksum
+	counter.result.pulled = untagged.pulled
+	counter.result.expires = untagged.expires
 	counter.rule, err = c.state.SignerRule(name)
 	if err != nil {
 		return nil, err
 	}
 
-	counter.usage, err = images.UsageIn(c.state, inputs.lists, name)
-	if err != nil {
-		return nil, err
-	}
-
-	if err := counter.addAll(ctx); err != nil {
+	if err := counter.addAll(ctx, untagged.digests); err != nil {
 		return nil, err
 	}
 
@@ -138,6 +151,30 @@ func (c *overviewCounter) count(ctx context.Context, name oci.Repo) (*countedRep
 		return nil, err
 	}
 	return counter.result, nil
+}
+
+// untaggedImages describes the live images of a repository that no tag leads to.
+type untaggedImages struct {
+	digests  []digest.Digest
+	checksum uint64
+	pulled   int       // how many of them have been pulled recently
+	expires  time.Time // when the first of those pulls stops counting
+}
+
+func (c *overviewCounter) listUntagged(ctx context.Context, live images.Liveness) (untaggedImages, error) {
+	var untagged untaggedImages
+	for d, err := range live.UntaggedImages(ctx, "") {
+		if err != nil {
+			return untaggedImages{}, err
+		}
+
+		until := live.PulledUntil(d)
+		untagged.digests = append(untagged.digests, d)
+		untagged.checksum += maphash.Comparable(c.seed, d)
+		untagged.pulled += oneIf(!until.IsZero())
+		untagged.expires = report.Earliest(untagged.expires, until)
+	}
+	return untagged, nil
 }
 
 func (c *overviewCounter) newRepoCounter(name oci.Repo, basis overviewBasis, previous *countedRepo) *repoCounter {
@@ -161,7 +198,7 @@ func (c *overviewCounter) newRepoCounter(name oci.Repo, basis overviewBasis, pre
 	}
 }
 
-func (c *repoCounter) addAll(ctx context.Context) error {
+func (c *repoCounter) addAll(ctx context.Context, untagged []digest.Digest) error {
 	isImageTag := func(tag oci.Tag) bool { return !inspect.IsAttachmentTag(tag) }
 	for image, err := range c.state.AllTaggedImages(c.name, "", isImageTag) {
 		if err != nil {
@@ -172,16 +209,8 @@ func (c *repoCounter) addAll(ctx context.Context) error {
 		}
 	}
 
-	untagged, err := c.usage.Untagged(c.state, c.name)
-	if err != nil {
-		return err
-	}
-
-	for _, ref := range untagged {
-		if !c.inspector.Has(c.name, ref.Digest) {
-			continue // A list can also name a blob.
-		}
-		if err := c.add(ctx, "", ref.Digest); err != nil {
+	for _, d := range untagged {
+		if err := c.add(ctx, "", d); err != nil {
 			return err
 		}
 	}
@@ -195,7 +224,7 @@ func (c *repoCounter) add(ctx context.Context, tag oci.Tag, d digest.Digest) err
 		return err
 	}
 
-	image.inUse = len(c.usage.Of(c.name, "", d)) > 0
+	image.inUse = len(c.live.Of(c.name, "", d)) > 0
 	image.untagged = tag == ""
 	if image.untagged {
 		image.name = d.String()

@@ -16,6 +16,7 @@ type overviewBasis struct {
 	signing uint64 // a checksum of all signers and signature policies
 	rules   uint64 // see fsm.State.ScanRulesVersion
 	inUse   uint64 // a checksum of the repository's tags and digests that are reported as in use
+	pulled  int64  // the time of the repository's last recorded pull, in Unix milliseconds
 }
 
 // overviewInputs holds the state that affects the counts, but lies outside the repositories. It is immutable.
@@ -30,7 +31,18 @@ type overviewInputs struct {
 // basisOf returns fsm.ErrNameUnknown if the repository doesn't exist.
 func (o *Overview) basisOf(name oci.Repo, inputs *overviewInputs) (overviewBasis, error) {
 	content, err := o.state.ContentVersion(name)
-	return overviewBasis{content: content, signing: inputs.signing, rules: inputs.rules, inUse: inputs.inUse[name]}, err
+	if err != nil {
+		return overviewBasis{}, err
+	}
+
+	info, err := o.state.RepoInfo(name)
+	return overviewBasis{
+		content: content,
+		signing: inputs.signing,
+		rules:   inputs.rules,
+		inUse:   inputs.inUse[name],
+		pulled:  info.Pulled.UnixMilli(),
+	}, err
 }
 
 // currentInputs returns the inputs, which it reads again only if the state has changed.

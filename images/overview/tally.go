@@ -10,8 +10,8 @@ import (
 	"pier/internal/oci"
 )
 
-// Tally counts the images of one or more repositories: those that have a tag or are in use. An index and its platforms
-// are one image. Dismissed findings don't count.
+// Tally counts the live images of one or more repositories; see images.Liveness. An index and its platforms are one
+// image. Dismissed findings don't count.
 type Tally struct {
 	Images int
 	// BySeverity counts the images that have findings, each under the severity of its worst finding.
@@ -185,12 +185,14 @@ func (v *SecurityView) ByNamespace() map[string]Tally {
 	return totals
 }
 
-// Withheld returns how many untagged images are in use, but are left out because the viewer may not push to their
-// repositories.
+// Withheld returns how many untagged images are live, but are left out because the viewer may not push to their
+// repositories. For a viewer who may not know what is in use, only pulls count.
 func (v *SecurityView) Withheld() int {
 	withheld := 0
 	for _, repo := range v.repos {
-		if v.showsUse && !repo.showsUntagged {
+		if !v.showsUse {
+			withheld += repo.counted.pulled
+		} else if !repo.showsUntagged {
 			withheld += repo.counted.untagged.Images
 		}
 	}

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -31,6 +32,7 @@ type Query struct {
 	names  []string // the result of PackageNames
 	ids    []string // the result of PossibleIDs
 	folded []string // Text and names, after foldName
+	bare   []string // the same, after withoutPunctuation
 }
 
 // normalized returns the query in lower case, or an error if it is invalid.
@@ -49,6 +51,9 @@ func (q Query) normalized() (Query, error) {
 	q.ids = PossibleIDs(q.Text)
 	for _, word := range append([]string{q.Text}, q.names...) {
 		q.folded = append(q.folded, foldName(word))
+
+		// An empty word matches every package, and a word of only punctuation must not.
+		q.bare = append(q.bare, cmp.Or(withoutPunctuation(foldName(word)), word))
 	}
 	return q, nil
 }
@@ -65,9 +70,13 @@ func (q Query) mayNamePackage() bool {
 
 func (q Query) matchesPackage(name string) bool {
 	folded := foldName(name)
-	matches := func(word string) bool { return strings.Contains(folded, word) || hasInPath(word, folded) }
+	bare := withoutPunctuation(folded)
 
-	return slices.ContainsFunc(q.folded, matches) || isNameWithNumber(q.Text, strings.ToLower(name))
+	isInName := func(word string) bool { return strings.Contains(bare, word) }
+	namesPath := func(word string) bool { return hasInPath(word, folded) }
+
+	return slices.ContainsFunc(q.bare, isInName) || slices.ContainsFunc(q.folded, namesPath) ||
+		isNameWithNumber(q.Text, strings.ToLower(name))
 }
 
 // hasID reports whether id is one of the Names of the finding, ignoring case.
@@ -146,3 +155,18 @@ func (q Query) yieldPackages(summary Summary, yield func(Result) bool) {
 
 // LinksIDs reports whether the finding gives several IDs for one vulnerability, unlike an advisory that covers several.
 func (f Finding) LinksIDs() bool { return len(f.Aliases) > 0 && len(f.CVEs) == 0 }
+
+// vulnerabilities returns one ID for each vulnerability of the finding. That is a CVE if possible, on which scanners
+// agree best.
+func (f Finding) vulnerabilities() []string {
+	if len(f.CVEs) > 0 {
+		return f.CVEs
+	}
+
+	ids := f.IDs()
+	isCVE := func(id string) bool { return strings.HasPrefix(id, "CVE-") }
+	if id := ids[max(slices.IndexFunc(ids, isCVE), 0)]; id != "" {
+		return []string{id}
+	}
+	return nil
+}

@@ -3,7 +3,9 @@ package report
 import (
 	"cmp"
 	"context"
+	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -26,19 +28,24 @@ const (
 
 	// searchTime is the time after which a page of results is ended early. It is also the timeout for each image.
 	searchTime = 4 * time.Second
+
+	// afterRepository is the position that follows all images of a repository.
+	afterRepository = "~~"
 )
 
-// Scope selects the images to search, such as those that are in use.
-type Scope struct {
-	// Enter is called with each repository before the other functions are.
-	Enter func(oci.Repo) error
-	// Includes reports whether a tagged image should be searched.
-	Includes func(oci.Repo, digest.Digest) bool
-	// Untagged returns the images without a tag that should be searched too, sorted by digest.
-	Untagged func(oci.Repo) ([]digest.Digest, error)
-	// MaySeeUntagged reports whether the client may learn the digests of those images. If not, the images count as
-	// unreadable.
-	MaySeeUntagged func(oci.Repo) bool
+// Scope selects the images to search in each repository.
+type Scope func(oci.Repo) (RepositoryScope, error)
+
+// RepositoryScope selects the images to search in one repository.
+type RepositoryScope interface {
+	// IncludesTagged reports whether a tagged image should be searched.
+	IncludesTagged(digest.Digest) bool
+	// UntaggedImages iterates over the images without a tag that should be searched too, sorted by digest.
+	UntaggedImages(ctx context.Context, after digest.Digest) iter.Seq2[digest.Digest, error]
+	// ShowsUntagged reports whether the client may learn the digests of those images. If not, they are only counted.
+	ShowsUntagged() bool
+	// CountIdle returns how many other untagged images there are.
+	CountIdle(context.Context) (int, error)
 }
 
 // Match is a package or a vulnerability that a search has found in an image.
@@ -71,10 +78,13 @@ type Coverage struct {
 	UnreadableReports int // attachments with a document that is invalid or can't be read now
 	OmittedReports    int // attachments that were left out because of a limit
 
-	Unknown int // images with any caveat (see Summary.Verdict), and those in NoPackageList
+	Unknown int // images with any caveat (see Summary.Verdict), and those in NoPackageList and Withheld
 	Weak    int // images whose scan is out of date or couldn't assess them
 
 	NoPackageList int // in a search for a package, images that lack a list of packages for any platform
+
+	Withheld int // untagged images that weren't searched, because the client may not learn their digests
+	Idle     int // untagged images that aren't live; the other fields don't count them
 }
 
 // Search collects one page of results from the current scan reports and SBOMs of images. Call Repository for each
@@ -85,33 +95,45 @@ type Search struct {
 
 	Matches  []Match
 	Coverage Coverage
+	// Vulnerabilities holds the IDs of the open findings that match, even of those that Matches has no room for.
+	Vulnerabilities map[string]bool
 	// Next is where the following page starts, as REPOSITORY:POSITION. It is empty unless the page is full.
 	Next string
 
 	reader   *Reader
 	query    Query
-	scope    *Scope
+	scope    Scope
 	deadline time.Time
-	textSize int // the bytes of text in Matches
+	textSize int // the bytes of text in Matches and Vulnerabilities
 }
 
-// NewSearch returns a Search that collects one page of results. A nil scope selects all tagged images. NewSearch fails
-// only if the query is invalid.
-func (r *Reader) NewSearch(query Query, scope *Scope) (*Search, error) {
+// NewSearch returns a Search that collects one page of results. It fails only if the query is invalid.
+func (r *Reader) NewSearch(query Query, scope Scope) (*Search, error) {
 	query, err := query.normalized()
 	if err != nil {
 		return nil, err
 	}
-	return &Search{reader: r, query: query, scope: scope, deadline: time.Now().Add(searchTime)}, nil
+
+	return &Search{
+		Vulnerabilities: make(map[string]bool),
+
+		reader:   r,
+		query:    query,
+		scope:    scope,
+		deadline: time.Now().Add(searchTime),
+	}, nil
 }
 
 // Repository searches the images of a repository, starting after a position from Next, or at the beginning if after is
 // empty. It reports whether the page can take more results. It fails if ctx ends or the state can't be read.
 func (s *Search) Repository(ctx context.Context, repo oci.Repo, after string) (bool, error) {
-	if s.scope != nil {
-		if err := s.scope.Enter(repo); err != nil {
-			return false, err
-		}
+	if after == afterRepository {
+		return true, nil
+	}
+
+	scope, err := s.scope(repo)
+	if err != nil {
+		return false, err
 	}
 
 	// As a position in Next, an attachment tag could reveal the digest of a deleted image.
@@ -122,7 +144,7 @@ func (s *Search) Repository(ctx context.Context, repo oci.Repo, after string) (b
 			return false, err
 		}
 
-		if err := s.searchTagged(ctx, repo, image); err != nil {
+		if err := s.searchTagged(ctx, scope, repo, image); err != nil {
 			return false, err
 		}
 		if s.endIfFull(repo, string(image.Tag)) {
@@ -130,10 +152,7 @@ func (s *Search) Repository(ctx context.Context, repo oci.Repo, after string) (b
 		}
 	}
 
-	if s.scope == nil {
-		return true, nil
-	}
-	return s.searchUntagged(ctx, repo, after)
+	return s.searchUntagged(ctx, scope, repo, after)
 }
 
 // endIfFull reports whether the page has enough matches or has run out of time. If so, it sets Next.
@@ -147,36 +166,42 @@ func (s *Search) endIfFull(repo oci.Repo, position string) bool {
 	return true
 }
 
-// searchUntagged searches the scope's untagged images. Their positions are ~DIGEST, which sorts after all tags.
-func (s *Search) searchUntagged(ctx context.Context, repo oci.Repo, after string) (bool, error) {
-	digests, err := s.scope.Untagged(repo)
-	if err != nil {
-		return false, err
+// searchUntagged searches the scope's untagged images, and then counts the others. Their positions are ~DIGEST, which
+// sorts after all tags.
+func (s *Search) searchUntagged(ctx context.Context, scope RepositoryScope, repo oci.Repo, after string) (bool, error) {
+	// Counting from a position of the client's choice would reveal the digests bit by bit.
+	last, isUnfinished := strings.CutPrefix(after, "~")
+	if !isUnfinished || !scope.ShowsUntagged() {
+		last = ""
 	}
 
-	if !s.scope.MaySeeUntagged(repo) {
-		s.Coverage.Images += len(digests)
-		s.Coverage.Unreadable += len(digests)
-		return true, nil
-	}
-
-	for _, d := range digests {
-		position := "~" + d.String()
-		if position <= after {
+	withheld := 0
+	for d, err := range scope.UntaggedImages(ctx, digest.Digest(last)) {
+		if err != nil {
+			return false, err
+		}
+		if !scope.ShowsUntagged() {
+			withheld++
 			continue
 		}
 
 		s.searchImage(ctx, Match{Repo: repo, Digest: d})
-		if s.endIfFull(repo, position) {
+		if s.endIfFull(repo, "~"+d.String()) {
 			return false, nil
 		}
 	}
-	return true, nil
+
+	idle, err := scope.CountIdle(ctx)
+	s.Coverage.Idle += idle
+	s.Coverage.Images += withheld
+	s.Coverage.Unknown += withheld
+	s.Coverage.Withheld += withheld
+	return err == nil && !s.endIfFull(repo, afterRepository), err
 }
 
 // searchTagged searches a tagged image. An image without attachments is only counted.
-func (s *Search) searchTagged(ctx context.Context, repo oci.Repo, image fsm.TaggedImage) error {
-	if s.scope != nil && !s.scope.Includes(repo, image.Digest) {
+func (s *Search) searchTagged(ctx context.Context, scope RepositoryScope, repo oci.Repo, image fsm.TaggedImage) error {
+	if !scope.IncludesTagged(image.Digest) {
 		return ctx.Err()
 	}
 	if !image.MayHaveAttachments {
@@ -225,6 +250,8 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 	}
 	firstPlatform := make(map[matchKey]int)
 
+	s.noteVulnerabilities(summaries)
+
 	for i, summary := range summaries {
 		for result := range s.query.results(summary) {
 			key := matchKey{findingKey{result.ID, result.Package, result.Version}, result.Source, result.DismissedIn}
@@ -240,6 +267,27 @@ func (s *Search) searchImage(ctx context.Context, image Match) {
 			limit--
 			s.textSize += result.textSize()
 			s.Matches = append(s.Matches, image.with(result))
+		}
+	}
+}
+
+// noteVulnerabilities adds the open findings that match in the platforms of an image to s.Vulnerabilities.
+func (s *Search) noteVulnerabilities(platforms []Summary) {
+	for _, platform := range platforms {
+		for _, result := range platform.Findings {
+			if s.textSize > maxPageText {
+				return // The image counts as cut.
+			}
+			if !s.query.matchesFinding(result.detached()) {
+				continue
+			}
+
+			for _, id := range result.vulnerabilities() {
+				if !s.Vulnerabilities[id] {
+					s.Vulnerabilities[id] = true
+					s.textSize += len(id)
+				}
+			}
 		}
 	}
 }
@@ -295,7 +343,7 @@ func (s *Search) count(ctx context.Context, repo oci.Repo, d digest.Digest, plat
 // lacksPackageList reports whether no document lists the packages of a platform. Some reports, such as Grype's JSON,
 // name only the packages that have findings.
 func lacksPackageList(platform Summary) bool {
-	listsPackages := func(document *Attached) bool { return document.contents.packages > 0 }
+	listsPackages := func(document *Attached) bool { return document.contents.packages > 0 && !document.OfOtherImage }
 	return !slices.ContainsFunc(platform.Documents, listsPackages)
 }
 

@@ -150,6 +150,17 @@ func foldName(name string) string {
 	}, name)
 }
 
+// withoutPunctuation removes what separates the words of a name, because an advisory's "7-Zip" is Debian's "7zip". It
+// keeps the characters that are a part of a word, as in "c++" and "c#".
+func withoutPunctuation(name string) string {
+	return strings.Map(func(c rune) rune {
+		if c != '#' && (unicode.IsPunct(c) || unicode.IsSpace(c)) {
+			return -1
+		}
+		return c
+	}, name)
+}
+
 // hasInPath reports whether a path has a name among its segments. Advisories give a Java package with its group, and a
 // Go package that is only a part of the module that reports list.
 func hasInPath(path, name string) bool {

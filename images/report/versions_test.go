@@ -111,3 +111,25 @@ func FuzzPackageNames(f *testing.F) {
 		}
 	})
 }
+
+func TestSearchIgnoresPunctuationInNames(t *testing.T) {
+	for _, c := range []struct {
+		text, name string
+		want       bool
+	}{
+		{"7-Zip", "7zip", true},
+		{"7-Zip 24.08", "p7zip-full", true},
+		{"7 zip", "7zip", true},
+		{"7zip", "7-Zip", true},
+		{"Node.js", "nodejs", true},
+		{"c++", "libstdc++6", true},
+		{"c++", "libc6", false},
+		{"c#", "libc6", false},
+		{"--", "libc6", false},
+	} {
+		query, err := Query{Text: c.text}.normalized()
+		if got := query.matchesPackage(c.name); got != c.want || err != nil {
+			t.Errorf("a search for %q finds %q = %t (error %v), want %t", c.text, c.name, got, err, c.want)
+		}
+	}
+}

@@ -162,7 +162,7 @@ func (f *follower) listAll(ctx context.Context) error {
 	start := time.Now()
 
 	p := newPlan()
-	p.skipUntagged = true
+	p.isRepeated = true
 	for _, selector := range f.Selectors {
 		err := f.list(ctx, selector, p)
 		if client.StatusOf(err) == http.StatusNotFound {
@@ -192,6 +192,7 @@ func (f *follower) listUntagged(ctx context.Context) {
 	start := time.Now()
 
 	p := newPlan()
+	p.isRepeated = true
 	p.onlyUntagged = true
 	for _, selector := range f.Selectors {
 		_ = f.list(ctx, selector, p)
@@ -235,9 +236,11 @@ func (f *follower) enqueue(due []client.ScanTarget) {
 }
 
 func isUrgent(t client.ScanTarget) bool {
-	isUntagged := len(t.Tags) == 0 && !t.InUse
-	return t.Failure == nil && (t.Report == nil || isUntagged)
+	return t.Failure == nil && (t.Report == nil || (isUntagged(t) && t.Expiring))
 }
+
+// isUntagged reports whether an image has no tag, and isn't in use either.
+func isUntagged(t client.ScanTarget) bool { return len(t.Tags) == 0 && !t.InUse }
 
 func (f *follower) updateBackoff(result Result) {
 	key := imageKey{result.Repository, result.Digest}

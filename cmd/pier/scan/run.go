@@ -152,8 +152,10 @@ type plan struct {
 	current []client.ScanTarget // This stays empty unless Options.Gate is set.
 	listed  map[imageKey]bool
 
-	// These say whether to list the untagged images of gated repositories; see client.ScanTargetsRequest.
+	// These say which untagged images to list; see client.ScanTargetsRequest.
 	skipUntagged, onlyUntagged bool
+	// isRepeated is set by Follow, which lists the images again and again.
+	isRepeated bool
 }
 
 func newPlan() *plan { return &plan{listed: map[imageKey]bool{}} }
@@ -223,8 +225,9 @@ func (r *runner) classify(target client.ScanTarget, now time.Time, p *plan) {
 		target.SBOM = nil
 	}
 
-	// Follow puts untagged images ahead of all others, so it renews their reports only as often as the gate needs.
-	isRecent := isYounger(target.Report, r.Every) || (p.onlyUntagged && target.Report != nil)
+	// Follow renews the report of an image that isn't live only as often as a release gate needs.
+	isLive := !isUntagged(target) || target.Pulled
+	isRecent := isYounger(target.Report, r.Every) || (p.isRepeated && !isLive && target.Report != nil)
 	if target.Failure != nil || target.Expiring || !isRecent {
 		p.due = append(p.due, target)
 		return

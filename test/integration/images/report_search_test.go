@@ -3,7 +3,6 @@ package images_test
 import (
 	"fmt"
 	"net/url"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -60,11 +59,7 @@ func scanOf(serial, n int) []byte {
 func TestFindSearchesOnlyImagesThatTheCallerMayPull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithAccess(t, 1, nil)
-		read := func(name string) []byte {
-			data, err := os.ReadFile("../../../images/report/testdata/" + name)
-			f.Must(data, err)
-			return data
-		}
+		read := f.RecordedReport
 		d := pushWithDocument(f, "team/app", "1", read("grype.cdx.json"))
 		f.Propose(fsm.RestoreManifest{Repo: "team/app", Digest: d, Tags: []oci.Tag{"latest"}})
 		f.PushFile("team/app", apitest.File{Type: "x/y", Content: []byte("x"), Tag: "sha256-" + d.Encoded() + ".sig"})
@@ -75,13 +70,13 @@ func TestFindSearchesOnlyImagesThatTheCallerMayPull(t *testing.T) {
 		f.User("root", "admin:**")
 		f.User("alice", "pull:team/**")
 		for query, want := range map[string]string{
-			"text=cve-2026-1234": "team/app[1 latest] flask critical 2.3.9; {4 3 2 1 0 0 1 0 3 0 0}",
-			"text=CVE-2026-123":  "{4 3 2 1 0 0 1 0 3 0 0}",
-			"text=OpenSSL":       "team/app[1 latest] pyopenssl  ; team/app[2] pyopenssl  ; {4 3 2 1 0 0 1 0 3 0 2}",
+			"text=cve-2026-1234": "team/app[1 latest] flask critical 2.3.9; {4 3 2 1 0 0 1 0 3 0 0 0 0}",
+			"text=CVE-2026-123":  "{4 3 2 1 0 0 1 0 3 0 0 0 0}",
+			"text=OpenSSL":       "team/app[1 latest] pyopenssl  ; team/app[2] pyopenssl  ; {4 3 2 1 0 0 1 0 3 0 2 0 0}",
 
-			"text=flask&pattern=team/web":                     "{2 2 2 1 0 0 1 0 2 0 2}",
-			"text=flask&pattern=secret/**":                    "{0 0 0 0 0 0 0 0 0 0 0}",
-			"text=flask&pattern=secret/**&after=secret/app:0": "{0 0 0 0 0 0 0 0 0 0 0}",
+			"text=flask&pattern=team/web":                     "{2 2 2 1 0 0 1 0 2 0 2 0 0}",
+			"text=flask&pattern=secret/**":                    "{0 0 0 0 0 0 0 0 0 0 0 0 0}",
+			"text=flask&pattern=secret/**&after=secret/app:0": "{0 0 0 0 0 0 0 0 0 0 0 0 0}",
 		} {
 			found, _ := findAll(f, query, f.As("alice"))
 			got := ""

@@ -21,8 +21,8 @@ func newFind() *cobra.Command {
 		Use:   "find [TEXT] [PATTERN]",
 		Short: "Find the images that contain a package or a vulnerability",
 		Long: "TEXT is a vulnerability ID or one of its aliases, or part of a package name. Pier searches the scan\n" +
-			"reports and SBOMs of each tagged image that you have permission to pull. " +
-			"`pier scan run` creates such reports.\n" +
+			"reports and SBOMs of each live image that you have permission to pull: one that has a tag, is in use,\n" +
+			"or was pulled within the last 30 days. `pier scan run` creates such reports.\n" +
 			"If TEXT also has a version, Pier lists all versions of the package, so that you can compare them.\n\n" +
 			"With --severity or --fixable, TEXT is optional and dismissed findings are left out. A single argument is\n" +
 			"then a PATTERN if it contains * or ends with /. To name one repository, pass '' as TEXT.",
@@ -39,7 +39,7 @@ func newFind() *cobra.Command {
 		},
 	}
 	s.AddFlags(cmd)
-	cmd.Flags().BoolVar(&request.InUse, "in-use", false, "search only the images that are in use, including untagged ones")
+	cmd.Flags().BoolVar(&request.InUse, "in-use", false, "search only the images that are in use")
 	cmd.Flags().StringVar(&request.Severity, "severity", "",
 		"list the vulnerabilities of at least this severity: critical, high, medium, low or unknown")
 	cmd.Flags().BoolVar(&request.Fixable, "fixable", false, "list the vulnerabilities that have a fixed version")
@@ -73,13 +73,13 @@ func findImages(s *cli.Session, request client.FindRequest) error {
 		return findInAllPages(s, narrowed)
 	}
 
-	found, err := cli.Browse(request.Pattern, search, func(found client.Found) bool { return found.Searched.Images == 0 })
+	found, err := cli.Browse(request.Pattern, search, hasNoImages)
 	if err != nil {
 		return err
 	}
 
 	// The pattern may be a version that the shell has split from its package, which must not pass for an all-clear.
-	if request.Pattern != "" && found.Searched.Images == 0 && !matchesUnusedImages(s, request) {
+	if request.Pattern != "" && hasNoImages(found) && !matchesUnusedImages(s, request) {
 		return cli.NoSuchImage("no image matches %s; name a repository, or a pattern such as 'prod/**'", request.Pattern)
 	}
 
@@ -101,6 +101,8 @@ func findImages(s *cli.Session, request client.FindRequest) error {
 	})
 }
 
+func hasNoImages(found client.Found) bool { return found.Searched.Images+found.Searched.Idle == 0 }
+
 // matchesUnusedImages reports whether a search has been empty only because it was limited to the images in use.
 func matchesUnusedImages(s *cli.Session, request client.FindRequest) bool {
 	if !request.InUse {
@@ -109,7 +111,7 @@ func matchesUnusedImages(s *cli.Session, request client.FindRequest) bool {
 
 	request.InUse = false
 	found, err := s.Call(client.Find, request)
-	return err == nil && (found.Searched.Images > 0 || found.Next != "")
+	return err == nil && (!hasNoImages(found) || found.Next != "")
 }
 
 func printMatches(w io.Writer, matches []client.Match) {
@@ -169,6 +171,12 @@ func printSearched(w io.Writer, found client.Found) {
 		fmt.Fprintln(w, "other IDs of a vulnerability may be missing; search again in a moment")
 	}
 
+	if count := len(found.Vulnerabilities); count == 1 {
+		fmt.Fprintln(w, "1 vulnerability")
+	} else if count > 1 {
+		fmt.Fprintln(w, count, "distinct vulnerabilities")
+	}
+
 	searched := found.Searched
 	fmt.Fprintf(w, "found in %d of %s\n", len(images), cli.Counted(searched.Images, "image"))
 
@@ -184,8 +192,12 @@ func printSearched(w io.Writer, found client.Found) {
 	printGap(searched.Unreadable, "with a report that can't be read")
 	printGap(searched.ScanFailed, "whose latest scan failed")
 	printGap(searched.Weak, "whose scan is out of date, or couldn't assess it")
+	printGap(searched.Withheld, "without a tag, which only accounts with the push permission can search")
 	printGap(searched.Cut, "with further matches; narrow the search, or use -o json")
 
+	if searched.Idle > 0 {
+		fmt.Fprintln(w, "not searched:", cli.Counted(searched.Idle, "untagged image"), "without a use or a pull in 30 days")
+	}
 	if searched.UnreadableReports > 0 {
 		fmt.Fprintln(w, cli.Counted(searched.UnreadableReports, "report"), "couldn't be read")
 	}

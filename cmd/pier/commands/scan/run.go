@@ -62,6 +62,8 @@ func newRun() *cobra.Command {
 			"REPOSITORY:TAG, both parts can be patterns with *, as in 'team/*:v*'. The scanner runs\n" +
 			"on this machine, and each report replaces your previous one from that scanner. You need the scan or\n" +
 			"the push permission. A scan doesn't count as a pull, and fetches nothing from an upstream.\n\n" +
+			"A pattern selects the live images: those that have a tag, are in use, or were pulled within the last\n" +
+			"30 days. With --fail-on, pulls don't count, so that a replaced image fails no pipeline.\n\n" +
 			"--exec runs another scanner. The shell command finds the image as an OCI layout in the directory\n" +
 			"$PIER_SCAN_LAYOUT. It must print CycloneDX or SARIF, and exit with 0 even if it has findings.\n\n" +
 			"The exit code is 1 if a scan fails or a pattern matches nothing. With --fail-on, it is also 1 if an\n" +
