@@ -63,8 +63,10 @@ type Event struct {
 	ArtifactType string
 	// Restored is true if a tag or an attachment wasn't pushed, but came back from the trash.
 	Restored bool
-	// Findings is set for EventVulnerable.
+	// Findings is set for EventVulnerable. It is what the administrators hear, unless the event comes from For.
 	Findings *NewFindings
+
+	teamFindings []TeamFindings
 }
 
 // restoredFlag is the bit of eventRecord.Type that stores Event.Restored, which predates optional fields.
@@ -92,7 +94,8 @@ type eventRecord struct {
 	Digest, Previous, Subject hash
 	MediaType, ArtifactType   string
 	Size                      int64
-	Findings                  *NewFindings `level:"5"`
+	Findings                  *NewFindings   `level:"5"`
+	TeamFindings              []TeamFindings `level:"6"`
 }
 
 func (e eventRecord) public(sequence uint64) Event {
@@ -111,12 +114,11 @@ func (e eventRecord) public(sequence uint64) Event {
 		Size:         e.Size,
 		Subject:      e.Subject.digest(),
 		ArtifactType: e.ArtifactType,
-		Findings:     e.Findings,
+		teamFindings: e.TeamFindings,
 	}
 
 	if e.Findings != nil {
-		event.Tag = e.Findings.Tag
-		event.Digest = e.Findings.Image
+		event.setFindings(e.Findings)
 	}
 	return event
 }

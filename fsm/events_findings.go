@@ -8,6 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // NewFindings describes what a scan report adds to the earlier reports of an image. The state can't read reports, so
@@ -32,12 +33,37 @@ type NewFindings struct {
 	IsFirstScan bool
 	ImagePushed uint64
 
-	// New counts the findings that are new or have become more severe, and Total all findings of the report. Fixable is
-	// the part of Total that has a fixed version. Dismissed findings never count.
+	// New counts the findings that are new, have become more severe or have got their first fix, and Total all findings
+	// of the report. Fixable is the part of Total that has a fixed version. Dismissed findings never count.
 	New, Total SeverityCounts
 	Fixable    int
 	// Worst holds a few of the findings in New, the most severe first.
 	Worst []Finding
+}
+
+// TeamFindings replaces the findings of an event for a namespace whose own dismissals make a difference. Either of the
+// two can be the zero NewFindings, which stands for no news.
+type TeamFindings struct {
+	Namespace pattern.Namespace
+	Findings  NewFindings
+}
+
+// For returns the event as the owners of a namespace hear it, or as the administrators do if the namespace is empty. It
+// reports false if the event is about findings, of which none is new to them.
+func (e Event) For(namespace pattern.Namespace) (Event, bool) {
+	// The innermost namespace comes last.
+	for _, team := range e.teamFindings {
+		if team.Namespace.Includes(namespace) {
+			e.setFindings(&team.Findings)
+		}
+	}
+	return e, e.Findings == nil || e.Findings.New.Sum() > 0
+}
+
+func (e *Event) setFindings(findings *NewFindings) {
+	e.Findings = findings
+	e.Tag = findings.Tag
+	e.Digest = findings.Image
 }
 
 // SeverityCounts holds a number for each entry of Severities, in the same order.
@@ -51,6 +77,12 @@ type Finding struct {
 	Previous         string
 	Package, Version string
 	Fixed            string // empty if no fix is known
+}
+
+// IsNewlyFixable reports whether the only news about a finding is that it has got a fix.
+func (f Finding) IsNewlyFixable() bool {
+	isWorse := f.Previous == "" || slices.Index(Severities, f.Severity) < slices.Index(Severities, f.Previous)
+	return !isWorse && f.Fixed != ""
 }
 
 // AtLeast returns a copy in which New and Worst have only the findings of the given severity or worse. It reports

@@ -65,6 +65,8 @@ type PutManifest struct {
 	Findings *NewFindings `level:"5"`
 	// Restored says that the tags come from a backup. If Pushed is set, those that change count as restored.
 	Restored bool `level:"6"`
+	// TeamFindings is recorded in the same event, and needs Findings.
+	TeamFindings []TeamFindings `level:"6"`
 }
 
 // Condition is a precondition for changing a tag. The zero value allows every change.
@@ -120,7 +122,7 @@ func (cmd PutManifest) store(c *change, o storeOptions) (PutManifestResult, erro
 	c.repo(repo).Upstream = ""
 
 	if cmd.Findings != nil {
-		c.addEvent(EventVulnerable, eventRecord{Repo: cmd.Repo, Findings: cmd.Findings})
+		c.addEvent(EventVulnerable, eventRecord{Repo: cmd.Repo, Findings: cmd.Findings, TeamFindings: cmd.TeamFindings})
 	}
 
 	mayBeSparse := policy.SparseIndexes && len(parsed.Manifests) > 0

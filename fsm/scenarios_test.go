@@ -306,6 +306,9 @@ func (h *fullHistory) importImage() {
 		report := put
 		report.Findings = &NewFindings{Image: put.Digest, New: SeverityCounts{1}, Worst: []Finding{{ID: "CVE-1"}}}
 		h.sendSome(report)
+
+		report.TeamFindings = []TeamFindings{{Namespace: "a"}}
+		h.sendSome(report)
 	}
 	h.send(ImportManifest{Put: put, Keep: h.oneIn(2)})
 	h.sendSome(ImportManifest{Put: h.newIndex(h.tags(), put, absent), Sparse: h.oneIn(2), Keep: h.oneIn(2)})

@@ -274,8 +274,7 @@ func (m *Manifests) replicateAndStore(
 		}
 
 		if !isCopy {
-			cmd.Findings, err = m.scans.newFindings(ctx, caller, cmd, parsed)
-			if err != nil {
+			if err := m.scans.addFindings(ctx, caller, &cmd, parsed); err != nil {
 				return fsm.PutManifestResult{}, err
 			}
 		}

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -27,6 +28,10 @@ const (
 // share one, and the others are judged like the platform itself.
 const maxJudgedImages = 20
 
+// maxJudgedTeams is for how many nested namespaces the findings are judged. Deeper ones hear what the last of
+// them hears.
+const maxJudgedTeams = 4
+
 // holder is an image that is or contains a scanned manifest.
 type holder struct {
 	digest digest.Digest
@@ -34,58 +39,132 @@ type holder struct {
 	places []*InUseList
 }
 
-// newFindings returns what the manifest that cmd stores adds to the findings of the image that it is attached to. It
-// returns nil unless the manifest holds a scan with a finding that is new or more severe, and isn't dismissed. If it
-// can't tell, it returns an error, so that no report is acknowledged without its event.
-func (s *Scans) newFindings(
-	ctx context.Context, caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed,
-) (*fsm.NewFindings, error) {
-	arrival, isAttachment := arrivalOf(caller, cmd, parsed)
+// addFindings records in cmd what its manifest adds to the findings of the image that it is attached to. That is
+// nothing unless the manifest holds a scan with a report.Change that isn't dismissed. If addFindings can't tell, it
+// returns an error, so that no report is acknowledged without its event.
+func (s *Scans) addFindings(ctx context.Context, caller propose.Caller, cmd *fsm.PutManifest, parsed oci.Parsed) error {
+	cmd.Findings = nil
+	cmd.TeamFindings = nil
+
+	arrival, isAttachment := arrivalOf(caller, *cmd, parsed)
 	if !isAttachment || !arrival.MayHoldScan() {
-		return nil, nil
+		return nil
 	}
 
 	// The earlier reports and the statements may have been pushed through other nodes.
 	if err := s.log.WaitLatest(ctx, caller); err != nil {
-		return nil, err
+		return err
 	}
 
 	subject, err := s.state.StatManifest(cmd.Repo, arrival.Subject)
 	if err != nil {
-		return nil, IgnoreUnknown(err)
+		return IgnoreUnknown(err)
 	}
 
 	// A comparison inspects all attachments of the image, as a gate does.
 	ctx, turn, err := s.gate.awaitInspection(ctx, caller)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer caller.EndTurn(turn)
 
 	comparison, err := s.reports.Compare(ctx, cmd.Repo, arrival)
 	if err != nil {
-		return nil, documentUnavailable(err)
+		return documentUnavailable(err)
 	}
 	if comparison == nil {
-		return nil, nil
+		return nil
 	}
 
-	holders, err := s.holdersOf(cmd.Repo, subject.Digest)
+	holders, err := s.holdersOf(ctx, cmd.Repo, subject.Digest)
+	if err != nil {
+		return err
+	}
+
+	audiences, err := s.audiencesOf(caller, cmd.Repo)
+	if err != nil {
+		return err
+	}
+
+	var heard []fsm.TeamFindings
+	for _, trust := range audiences {
+		findings, err := s.describeNews(ctx, comparison.For(trust), *cmd, subject, holders)
+		if err != nil {
+			return documentUnavailable(err)
+		}
+		heard = append(heard, fsm.TeamFindings{Namespace: trust.Namespace, Findings: findings})
+	}
+
+	s.recordNews(cmd, heard)
+	return nil
+}
+
+// audiencesOf returns whose dismissals count for the administrators, and then for each team around a repository, the
+// outermost first. As at a gate, a team can dismiss a finding only for itself and for the teams within it.
+func (s *Scans) audiencesOf(caller propose.Caller, repo oci.Repo) ([]*report.Trust, error) {
+	teams, err := caller.Permissions.NamespacesAround(repo)
+	if err != nil {
+		return nil, err
+	}
+	if len(teams) == 0 {
+		return []*report.Trust{{}}, nil // The administrators have chosen everyone who can attach a statement.
+	}
+
+	gates, err := s.state.ScanGates(repo)
 	if err != nil {
 		return nil, err
 	}
 
-	affected, err := selectAffected(ctx, comparison, subject.Digest, holders)
-	if err != nil {
-		return nil, documentUnavailable(err)
-	}
-	if len(affected) == 0 {
-		return nil, nil
+	var trusted []string
+	for _, gate := range gates {
+		if gate.Namespace == "" {
+			trusted = append(trusted, gate.Trusted...)
+		}
 	}
 
-	findings, err := describeChanges(ctx, comparison)
+	authors := *s.authors.Load()
+	isScanner := func(document *report.Attached) bool {
+		return authors.IsScanner(document.By, document.Pushed, repo, true)
+	}
+	audiences := []*report.Trust{s.newTrust(isScanner, "", trusted)}
+
+	slices.Sort(teams)
+	for _, team := range teams[:min(len(teams), maxJudgedTeams)] {
+		audiences = append(audiences, &report.Trust{Namespace: team})
+	}
+	return audiences, nil
+}
+
+// recordNews puts what each audience of audiencesOf hears into cmd, unless nobody hears anything. A team needs no entry
+// if it hears the same as the audience around it.
+func (s *Scans) recordNews(cmd *fsm.PutManifest, heard []fsm.TeamFindings) {
+	isSame := func(a, b fsm.TeamFindings) bool { return reflect.DeepEqual(a.Findings, b.Findings) }
+	heard = slices.CompactFunc(heard, isSame)
+
+	// Until the upgrade is finalized, the teams hear what the administrators hear.
+	if s.state.AwaitsFinalization(fsm.PutManifest{TeamFindings: heard[1:]}) {
+		heard = heard[:1]
+	}
+
+	if len(heard) > 1 || heard[0].Findings.New.Sum() > 0 {
+		cmd.Findings = &heard[0].Findings
+		cmd.TeamFindings = heard[1:]
+	}
+}
+
+// describeNews returns the findings of an event about the report that cmd stores. They are zero if all holders dismiss
+// all changes.
+func (s *Scans) describeNews(
+	ctx context.Context, c *report.Comparison, cmd fsm.PutManifest, subject fsm.ManifestInfo, holders []holder,
+) (fsm.NewFindings, error) {
+	affected, err := selectAffected(ctx, c, subject.Digest, holders)
+	if err != nil || len(affected) == 0 {
+		return fsm.NewFindings{}, err
+	}
+
+	findings, err := describeChanges(ctx, c)
 	if err != nil {
-		return nil, documentUnavailable(err)
+		return fsm.NewFindings{}, err
 	}
 	findings.Report = cmd.Digest
 	nameImages(findings, affected)
@@ -94,7 +173,7 @@ func (s *Scans) newFindings(
 	findings.Platform = shorten(platformOf(s.inspector.Inspect(ctx, cmd.Repo), subject.Digest, indexes))
 
 	findings.ImagePushed = s.pushTime(cmd.Repo, subject, findings)
-	return findings, nil
+	return *findings, nil
 }
 
 // pushTime returns when a scanned manifest was first pushed, in Unix milliseconds. An import keeps that time only in
@@ -133,11 +212,16 @@ func arrivalOf(caller propose.Caller, cmd fsm.PutManifest, parsed oci.Parsed) (r
 	return report.NewArrival(referrer, manifest, caller.Name), true
 }
 
-// holdersOf returns the images that are or contain a manifest, and that have a tag or are in use. Those with a tag
-// come first, because everyone who may pull can see them. If there are none, as before the release of a gated
-// image, it returns the newest image without a tag.
-func (s *Scans) holdersOf(repo oci.Repo, d digest.Digest) ([]holder, error) {
-	usage, err := ReadUsageIn(s.state, repo)
+// holdersOf returns the live images that are or contain a manifest. Those with a tag come first, because everyone who
+// may pull can see them. If there are none, as before the release of a gated image, it returns the newest image without
+// a tag.
+func (s *Scans) holdersOf(ctx context.Context, repo oci.Repo, d digest.Digest) ([]holder, error) {
+	lists, err := InUseLists(s.state)
+	if err != nil {
+		return nil, err
+	}
+
+	live, err := LivenessIn(s.state, s.inspector, lists, repo)
 	if err != nil {
 		return nil, err
 	}
@@ -155,10 +239,10 @@ func (s *Scans) holdersOf(repo oci.Repo, d digest.Digest) ([]holder, error) {
 			return nil, err
 		}
 
-		h := holder{digest: image, tags: tags, places: usage.Of(repo, "", image)}
+		h := holder{digest: image, tags: tags, places: live.Of(repo, "", image)}
 		if len(tags) > 0 {
 			tagged = append(tagged, h)
-		} else if usage.names(repo, image) {
+		} else if live.names(repo, image) || live.isUntaggedImage(ctx, image) {
 			running = append(running, h)
 		}
 	}

@@ -333,7 +333,7 @@ func (p *TargetPage) findTagsAndUse(target *ScanTarget, indexes []digest.Digest)
 	return nil
 }
 
-// findPull sets the IsPulled and Images fields of a target if it, or one of the indexes that contain it, has been pulled
+// findPull sets the IsPulled and Images fields of a target if it, or an index that contains it, has been pulled
 // recently. An index is preferred, because its VEX statements apply too.
 func (p *TargetPage) findPull(target *ScanTarget, indexes []digest.Digest) {
 	images := append(slices.Clone(indexes), target.Digest)

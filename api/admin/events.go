@@ -178,8 +178,9 @@ func (r *eventReader) next() (client.Events, error) {
 	for _, event := range batch {
 		r.after = event.Sequence
 
+		event, hasNews := event.For("")
 		redacted, visible := r.redact(event)
-		if visible && r.filter.Matches(redacted) {
+		if hasNews && visible && r.filter.Matches(redacted) {
 			matching = append(matching, clientEvent(r.cursor(), redacted))
 		}
 	}
@@ -216,7 +217,7 @@ func clientFindings(f *fsm.NewFindings) *client.NewFindings {
 		Severity:  f.New.Worst(),
 		New:       f.New.ByName(),
 		Total:     f.Total.ByName(),
-		Worst:     convertAll(f.Worst, func(finding fsm.Finding) client.NewFinding { return client.NewFinding(finding) }),
+		Worst:     convertAll(f.Worst, clientNewFinding),
 		Tags:      toStrings(f.Tags),
 		MoreTags:  f.MoreTags,
 		Platform:  f.Platform,
@@ -225,6 +226,18 @@ func clientFindings(f *fsm.NewFindings) *client.NewFindings {
 		FirstScan: f.IsFirstScan,
 		Scanner:   f.Tool,
 		Report:    f.Report.String(),
+	}
+}
+
+func clientNewFinding(f fsm.Finding) client.NewFinding {
+	return client.NewFinding{
+		ID:           f.ID,
+		Severity:     f.Severity,
+		Previous:     f.Previous,
+		Package:      f.Package,
+		Version:      f.Version,
+		Fixed:        f.Fixed,
+		NewlyFixable: f.IsNewlyFixable(),
 	}
 }
 

@@ -50,8 +50,8 @@ type Event struct {
 	Findings *NewFindings `json:"findings,omitempty"`
 }
 
-// NewFindings describes the findings of a scan report that are new for an image, or have become more severe. Dismissed
-// findings are left out.
+// NewFindings describes the findings of a scan report that are new for an image, have become more severe, or have got
+// their first fix. Dismissed findings are left out.
 type NewFindings struct {
 	// Severity is the highest severity among the new findings.
 	Severity string `json:"severity"`
@@ -94,6 +94,8 @@ type NewFinding struct {
 	Version string `json:"version,omitempty"`
 	// Fixed lists the versions that fix the vulnerability, if any are known.
 	Fixed string `json:"fixed,omitempty"`
+	// NewlyFixable is true if the finding was known already, and is announced because it has got its first fix.
+	NewlyFixable bool `json:"newly_fixable,omitempty"`
 }
 
 // EventTypes lists the possible values of Event.Type.

@@ -104,6 +104,9 @@ type Permissions interface {
 	MayReadUnsigned(repo oci.Repo, scanning, ofAdministrators bool) bool
 	// IsTenant reports whether the limits on the cost of changes apply. They don't apply to administrators.
 	IsTenant() bool
+	// NamespacesAround returns the namespaces that have an owner and contain a repository, whoever the caller is. It
+	// fails if the permissions can't be read.
+	NamespacesAround(repo oci.Repo) ([]pattern.Namespace, error)
 }
 
 // Request is a client request that holds limited resources, such as memory or a connection.
@@ -132,3 +135,5 @@ func (allPermissions) MayLoosen(pattern.Namespace, oci.Repo) bool   { return tru
 func (allPermissions) MayOverride(pattern.Namespace, oci.Repo) bool { return true }
 func (allPermissions) MayReadUnsigned(oci.Repo, bool, bool) bool    { return true }
 func (allPermissions) IsTenant() bool                               { return false }
+
+func (allPermissions) NamespacesAround(oci.Repo) ([]pattern.Namespace, error) { return nil, nil }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -46,17 +47,18 @@ func (a Arrival) MayHoldScan() bool {
 	return mayHoldDocuments(a.Attachment) && len(a.scanLayers().manifest.Layers) > 0
 }
 
-// Change is a finding that is new, or that has become more severe.
+// Change is a finding that is new, has become more severe, has got its first fix, or is no longer on an allowlist.
 type Change struct {
 	*Finding
-	// WasKnown reports that an earlier scan had the finding, with the lower severity Previous.
+	// WasKnown reports that an earlier scan had the finding open, with the severity Previous.
 	WasKnown bool
 	Previous Severity
 }
 
 // Comparison holds what the scans in an Arrival add to the earlier scans of its subject. Several images can contain
-// that subject, and each can dismiss other findings. Call Affects for each of them, and then Results. Each of those
-// calls takes a turn of its own, and a Comparison holds no findings in between. It is not safe for concurrent use.
+// that subject, and each can dismiss other findings. Call For to choose whose dismissals count, Affects for each
+// image, and then Results. The last two take a turn for each call, and a Comparison holds no findings in between. It is
+// not safe for concurrent use.
 type Comparison struct {
 	// Tool is the name of the scanner, if it is known.
 	Tool string
@@ -66,6 +68,7 @@ type Comparison struct {
 	reader  *Reader
 	repo    oci.Repo
 	subject digest.Digest
+	trust   *Trust
 
 	scans []*Attached // the headers of the arriving scans
 	notes []note      // one for each of their merged findings, which are in the same order in each turn
@@ -73,9 +76,45 @@ type Comparison struct {
 
 // note is what a Comparison has found out about one finding.
 type note struct {
-	isChange, wasKnown bool
-	previous           uint8 // the Severity that the finding had
-	isOpen             bool  // whether any of the affected images leaves the finding open
+	history
+	isChange bool
+	isOpen   bool // whether any of the affected images leaves the finding open
+}
+
+// history is what the earlier scans say about a finding. It is kept small, because there is one for each key.
+type history struct {
+	wasKnown, hadFix bool
+	severity         uint8  // the highest Severity
+	lastSeen         uint32 // when the latest of those scans was pushed, in Unix seconds
+}
+
+func (h history) merge(other history) history {
+	return history{
+		wasKnown: h.wasKnown || other.wasKnown,
+		hadFix:   h.hadFix || other.hadFix,
+		severity: max(h.severity, other.severity),
+		lastSeen: max(h.lastSeen, other.lastSeen),
+	}
+}
+
+// expiries holds when the expired entries of allowlists have ended, by the ID of their vulnerability in upper case.
+type expiries map[string]time.Time
+
+func (w *walk) expiries() expiries {
+	ended := make(expiries)
+	for _, entry := range w.rules.Allowlist {
+		id := strings.ToUpper(entry.ID)
+		if !time.Now().Before(entry.Expires) && entry.Expires.After(ended[id]) && w.trust.countsEntry(entry) {
+			ended[id] = entry.Expires
+		}
+	}
+	return ended
+}
+
+// reopen reports whether an entry has covered a finding when it was last seen, and has expired since.
+func (e expiries) reopen(result Result, h history) bool {
+	hasEndedSince := func(id string) bool { return e[strings.ToUpper(id)].Unix() >= int64(h.lastSeen) }
+	return len(e) > 0 && result.Dismissal == nil && slices.ContainsFunc(result.Names(), hasEndedSince)
 }
 
 // Compare compares the scans in an arriving manifest with those that its subject has. It returns nil if they add
@@ -111,11 +150,24 @@ func (r *Reader) Compare(ctx context.Context, repo oci.Repo, arrival Arrival) (*
 		return nil, err
 	}
 
-	c.notes = compareWith(earlier, mergeResults(resultsOf(c.scans)), c.Tool)
-	if !slices.ContainsFunc(c.notes, func(n note) bool { return n.isChange }) {
-		return nil, nil
+	results := mergeResults(resultsOf(c.scans))
+	c.notes = compareWith(earlier, results, c.Tool)
+
+	ended := w.expiries()
+	for i, n := range c.notes {
+		if n.isChange || ended.reopen(results[i], n.history) {
+			return c, nil
+		}
 	}
-	return c, nil
+	return nil, nil
+}
+
+// For returns a copy of a new Comparison in which only the trusted dismissals count.
+func (c *Comparison) For(trust *Trust) *Comparison {
+	copied := *c
+	copied.trust = trust
+	copied.notes = slices.Clone(c.notes)
+	return &copied
 }
 
 // readArrival returns the headers of the scans with findings that will count once the manifest is stored.
@@ -134,16 +186,16 @@ func (r *Reader) readArrival(ctx context.Context, repo oci.Repo, arrival Arrival
 	return slices.DeleteFunc(s.found.OfKind(KindScan), isClean), nil
 }
 
-// knownSeverities returns the highest severity that earlier scans give to each finding that they haven't dismissed.
+// historiesOf returns what earlier scans say about each finding that they haven't dismissed.
 //
 // Nobody has been told of the findings in a copy, such as an imported or a mirrored report. Copies therefore count only
 // until the tool has a report of its own to compare with. Ignoring them from the start would make the first scan after
 // a restore repeat everything.
-func knownSeverities(earlier []*Attached, tool string, hasher *keyHasher) map[keyHash]Severity {
+func historiesOf(earlier []*Attached, tool string, hasher *keyHasher) map[keyHash]history {
 	isOwn := func(scan *Attached) bool { return scan.ToolName == tool && !fsm.IsCopy(scan.By) }
 	hasOwn := slices.ContainsFunc(earlier, isOwn)
 
-	known := make(map[keyHash]Severity)
+	known := make(map[keyHash]history)
 	for _, scan := range earlier {
 		if hasOwn && fsm.IsCopy(scan.By) {
 			continue
@@ -154,31 +206,36 @@ func knownSeverities(earlier []*Attached, tool string, hasher *keyHasher) map[ke
 			if finding.Dismissal != nil {
 				continue
 			}
+
+			seen := history{
+				wasKnown: true,
+				hadFix:   finding.Fixed != "",
+				severity: uint8(finding.Severity),
+				lastSeen: uint32(scan.Pushed.Unix()),
+			}
 			for _, key := range hasher.keysOf(finding) {
-				known[key] = max(known[key], finding.Severity)
+				known[key] = known[key].merge(seen)
 			}
 		}
 	}
 	return known
 }
 
-// compareWith notes which of the results the earlier scans lack, or rate lower.
+// compareWith notes which of the results the earlier scans lack, rate lower, or know no fix for.
 func compareWith(earlier []*Attached, results []Result, tool string) []note {
 	hasher := newKeyHasher()
-	known := knownSeverities(earlier, tool, hasher)
+	known := historiesOf(earlier, tool, hasher)
 	notes := make([]note, len(results))
 
 	for i, result := range results {
 		n := &notes[i]
 		for _, key := range hasher.keysOf(result.Finding) {
-			if severity, isKnown := known[key]; isKnown {
-				n.wasKnown = true
-				n.previous = max(n.previous, uint8(severity))
-			}
+			n.history = n.merge(known[key])
 		}
 
-		isWorse := !n.wasKnown || result.Severity > Severity(n.previous)
-		n.isChange = isWorse && result.Dismissal == nil
+		isWorse := !n.wasKnown || result.Severity > Severity(n.severity)
+		hasFirstFix := result.Fixed != "" && !n.hadFix
+		n.isChange = (isWorse || hasFirstFix) && result.Dismissal == nil
 	}
 	return notes
 }
@@ -190,7 +247,7 @@ func (c *Comparison) Affects(ctx context.Context, image digest.Digest) (bool, er
 	ctx, cancel := context.WithTimeout(inspect.WithBudget(ctx), compareTimeout)
 	defer cancel()
 
-	w := c.reader.newWalk(ctx, Selection{Repo: c.repo, Image: image})
+	w := c.reader.newWalk(ctx, Selection{Repo: c.repo, Image: image, Trust: c.trust})
 	platforms := w.outline()
 	summary := forPlatform(platforms, c.subject)
 	if summary.Digest != c.subject {
@@ -206,8 +263,15 @@ func (c *Comparison) Affects(ctx context.Context, image digest.Digest) (bool, er
 	summary.dropFailed(loaded)
 	decided := w.applyStatements(&summary, mergeResults(resultsOf(c.scans)))
 
+	ended := w.expiries()
+
 	isAffected := false
-	for i, n := range c.notes {
+	for i := range c.notes {
+		n := &c.notes[i]
+		if ended.reopen(decided[i], n.history) {
+			n.isChange = true
+			n.wasKnown = false
+		}
 		isAffected = isAffected || (n.isChange && decided[i].Dismissal == nil)
 	}
 
@@ -220,7 +284,7 @@ func (c *Comparison) Affects(ctx context.Context, image digest.Digest) (bool, er
 }
 
 // Results returns the findings of the arriving scans that count for any of the affected images, and those among them
-// that are new or more severe. The most severe changes come first, and among equals those with a fix. Results returns
+// that are changes. The most severe changes come first, and among equals those with a fix. Results returns
 // ErrPending if the scans can't be read now, and done is nil then.
 func (c *Comparison) Results(ctx context.Context) (open []*Finding, changes []Change, done func(), _ error) {
 	loaded := c.reader.newReading(ctx, c.repo).load(c.scans, false)
@@ -235,7 +299,7 @@ func (c *Comparison) Results(ctx context.Context) (open []*Finding, changes []Ch
 			open = append(open, result.Finding)
 		}
 		if n.isOpen && n.isChange {
-			changes = append(changes, Change{Finding: result.Finding, WasKnown: n.wasKnown, Previous: Severity(n.previous)})
+			changes = append(changes, Change{Finding: result.Finding, WasKnown: n.wasKnown, Previous: Severity(n.severity)})
 		}
 	}
 

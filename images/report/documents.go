@@ -406,5 +406,5 @@ func (s *subject) isOnlySBOM(a attachment, layer oci.Descriptor, err error) bool
 	isSBOM := a.Kind == "SBOM" || a.declares(layer, "cyclonedx", "sbom")
 	exceedsLimit := errors.Is(err, errTooLarge) || errors.Is(err, errTooMany)
 	isMalformed := a.declares(layer, "json") && errors.Is(err, ErrInvalid) && !exceedsLimit
-	return isSBOM && !isMalformed && s.trust != nil
+	return isSBOM && !isMalformed && s.trust != nil && s.trust.Author != nil
 }

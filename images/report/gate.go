@@ -10,12 +10,12 @@ import (
 	"pier/internal/pattern"
 )
 
-// Trust says whose word a gate takes. Findings count whoever has reported them. A nil *Trust stands for pages and
-// searches, which take everyone's word.
+// Trust says whose word a gate or a webhook takes. Findings count whoever has reported them. A nil *Trust stands for
+// pages and searches, which take everyone's word.
 type Trust struct {
 	// Scanner reports whether the author of a scan can vouch for an image.
 	Scanner func(*Attached) bool
-	// Author reports whether the author of a VEX document can dismiss findings.
+	// Author reports whether the author of a VEX document can dismiss findings. If it is nil, every author can.
 	Author func(*Attached) bool
 	// Also lists accounts, and upstreams in the form upstream:NAME. Author decides whether those accounts count.
 	Also []string
@@ -34,7 +34,7 @@ func (t *Trust) countsScan(scan *Attached) bool {
 // countsStatements requires an account's document to name its image, because any pusher can point a tag such as
 // sha256-….att at a manifest that someone else has written for another image.
 func (t *Trust) countsStatements(vex *Attached) bool {
-	if t == nil {
+	if t == nil || t.Author == nil {
 		return true
 	}
 	if upstream, isMirrored := strings.CutPrefix(vex.By, fsm.ByUpstream); isMirrored {

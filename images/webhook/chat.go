@@ -42,11 +42,11 @@ const (
 	maxListedImages = 10
 )
 
-// topic is something that a chat can have heard of. It is news if a known vulnerability gets worse, or reaches an image
-// that is in use.
+// topic is something that a chat can have heard of. It is news if a known vulnerability gets worse, gets a fix, or
+// reaches an image that is in use.
 type topic struct {
-	id, severity string
-	inUse        bool
+	id, severity          string
+	inUse, isNewlyFixable bool
 }
 
 // mentions says when a topic came up for the first and for the last time.
@@ -80,6 +80,7 @@ func (m *chatMemory) note(f *fsm.NewFindings, now time.Time) time.Duration {
 	known := maxHold
 	for _, finding := range f.Worst {
 		t := topic{id: finding.ID, severity: finding.Severity, inUse: len(f.Places) > 0}
+		t.isNewlyFixable = finding.IsNewlyFixable()
 
 		first := m.topics[t].first
 		if now.Sub(m.topics[t].last) > forgetAfter {
@@ -191,7 +192,12 @@ func (image listedImage) text(registry string) string {
 		name += " (" + strings.Join(details, "; ") + ")"
 	}
 
-	lines := []string{fmt.Sprintf("%s has new findings: %s", name, f.New)}
+	news := "new findings"
+	if slices.ContainsFunc(f.Worst, fsm.Finding.IsNewlyFixable) {
+		news = "new findings or fixes"
+	}
+
+	lines := []string{fmt.Sprintf("%s has %s: %s", name, news, f.New)}
 	for _, finding := range f.Worst {
 		lines = append(lines, "• "+describeFinding(finding))
 	}
@@ -205,7 +211,7 @@ func (image listedImage) isOwnTag(tag oci.Tag) bool { return tag == image.Tag }
 
 func describeFinding(f fsm.Finding) string {
 	severity := f.Severity
-	if f.Previous != "" {
+	if f.Previous != "" && f.Previous != f.Severity {
 		severity += ", was " + f.Previous
 	}
 
@@ -213,7 +219,9 @@ func describeFinding(f fsm.Finding) string {
 	if f.Package != "" {
 		text += " in " + quote(f.Package+" "+f.Version)
 	}
-	if f.Fixed != "" {
+	if f.IsNewlyFixable() {
+		text += ", now fixed in " + quote(f.Fixed)
+	} else if f.Fixed != "" {
 		text += ", fixed in " + quote(f.Fixed)
 	}
 	return text

@@ -84,6 +84,8 @@ type findingData struct {
 	Package  string `json:"package,omitempty"`
 	Version  string `json:"version,omitempty"`
 	Fixed    string `json:"fixed,omitempty"`
+
+	NewlyFixable bool `json:"newly_fixable,omitempty"`
 }
 
 // findingsOf returns nil for an event without findings.
@@ -108,7 +110,15 @@ func findingsOf(registry string, e fsm.Event) *findingsData {
 		URL:       pageOf(registry, e),
 	}
 	for _, finding := range f.Worst {
-		data.Worst = append(data.Worst, findingData(finding))
+		data.Worst = append(data.Worst, findingData{
+			ID:           finding.ID,
+			Severity:     finding.Severity,
+			Previous:     finding.Previous,
+			Package:      finding.Package,
+			Version:      finding.Version,
+			Fixed:        finding.Fixed,
+			NewlyFixable: finding.IsNewlyFixable(),
+		})
 	}
 	return data
 }

@@ -65,10 +65,12 @@ func (w Webhook) checkHost(state *fsm.State) error {
 }
 
 // selects reports whether an event is sent to the webhook, and returns the event without any repository name that lies
-// outside the webhook's namespace, and without the findings that aren't severe enough.
+// outside the webhook's namespace, and without the findings that its owners have dismissed, or that aren't severe
+// enough.
 func (w Webhook) selects(event fsm.Event) (fsm.Event, bool) {
 	event, isVisible := event.Restrict(func(repo oci.Repo) bool { return w.Namespace.Contains(string(repo)) })
-	isSelected := isVisible && w.Matches(event)
+	event, hasNews := event.For(w.Namespace)
+	isSelected := isVisible && hasNews && w.Matches(event)
 
 	if isSelected && event.Findings != nil {
 		event.Findings, isSelected = w.selectFindings(*event.Findings)

@@ -77,8 +77,8 @@ func releaseThroughGate(s *simulation) bool {
 // dismissedFinding is the vulnerability that announceFindings puts on the allowlist.
 const dismissedFinding = "CVE-DISMISSED"
 
-// announceFindings scans an image three times. The webhook must announce each new finding in an acknowledged report,
-// apart from the one on the allowlist.
+// announceFindings scans an image several times. The webhook must announce each new finding in an acknowledged report,
+// apart from the one on the allowlist, and then the first fix.
 func announceFindings(s *simulation) bool {
 	// A cluster that is still being upgraded refuses the subscription, and a restore can undo it.
 	types := []string{"image.pushed", "tag.deleted", client.EventVulnerable}
@@ -102,13 +102,19 @@ func announceFindings(s *simulation) bool {
 			s.receiver.expectFinding(result, id)
 		}
 	}
-	return true
+
+	result, err := s.reportCritical(img, "CVE-2", "1.1")
+	if err == nil {
+		s.receiver.expectFinding(result, "CVE-2")
+	}
+	return err == nil
 }
 
-// reportCritical attaches a report with one critical finding.
-func (s *simulation) reportCritical(img image, id string) (result image, err error) {
-	const format = `{"descriptor":{"name":"grype"},"matches":[{"vulnerability":{"id":%q,"severity":"Critical"}}]}`
-	result = harness.NewAttachment(img, "application/vnd.grype.report+json", fmt.Appendf(nil, format, id))
+// reportCritical attaches a report with one critical finding, which the given versions fix.
+func (s *simulation) reportCritical(img image, id string, fixed ...string) (result image, err error) {
+	const format = `{"descriptor":{"name":"grype"},"matches":[
+		{"vulnerability":{"id":%q,"severity":"Critical","fix":{"versions":%q}}}]}`
+	result = harness.NewAttachment(img, "application/vnd.grype.report+json", fmt.Appendf(nil, format, id, fixed))
 
 	via := s.anyNode()
 	err = via.registry.As(s.scanner).Push(result)

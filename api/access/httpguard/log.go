@@ -7,6 +7,7 @@ import (
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // Wait blocks until this node's state is as fresh as requested, and then authorizes the request again. It returns
@@ -117,6 +118,22 @@ func (s rights) Version() (uint64, error) {
 	}
 
 	return s.version, nil
+}
+
+// NamespacesAround returns the namespaces that have an owner and contain a repository, the innermost first.
+func (s rights) NamespacesAround(repo oci.Repo) ([]pattern.Namespace, error) {
+	snap, err := s.currentSnapshot()
+	if err != nil {
+		return nil, err
+	}
+
+	var around []pattern.Namespace
+	for name := string(repo); snap.Permissions.HasOwner(name); {
+		namespace := snap.Permissions.NamespaceOf(name)
+		around = append(around, namespace)
+		name = string(namespace)
+	}
+	return around, nil
 }
 
 // Recheck authorizes the session again if the permissions have changed. It returns ErrLogin if they now deny access.

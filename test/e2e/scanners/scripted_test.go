@@ -188,7 +188,8 @@ func TestUnnamedCommandReplacesOnlyTheSameTool(t *testing.T) {
 	}
 
 	s.wantScanCounts(unnamed(replay), exampleCounts)
-	if result := s.run(unnamed("testdata/bin/replay testdata/trivy-clean.json"))[0]; !strings.Contains(result.Error, "would replace") {
+	result := s.run(unnamed("testdata/bin/replay testdata/trivy-clean.json"))[0]
+	if !strings.Contains(result.Error, "would replace") {
 		t.Errorf("unnamed scan with another tool = %+v, want a refusal to replace the report", result)
 	}
 	s.wantScanCounts(unnamed("testdata/bin/replay testdata/grype-clean.json"), tally{})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -603,5 +604,131 @@ func TestEventsAboutFindingsShowOnlyWhatTheReaderMayKnow(t *testing.T) {
 				t.Errorf("the findings and places that %s sees = %q, want %q", name, got, c.want)
 			}
 		}
+	})
+}
+
+func TestFirstFixOfAKnownFindingIsAnnounced(t *testing.T) {
+	testFindings(t, 1, func(t *testing.T, s findingsSite) {
+		r, chat := s.subscribe("all", nil), s.subscribe("chat", inFormat("slack"))
+		img := s.push("prod/api:v1")
+		scan := func(fixes string) {
+			time.Sleep(time.Minute)
+			document := strings.ReplaceAll(string(reportWith("CVE-1:Critical")), `"3.0.2"`, fixes)
+			s.Must(s.Leader().Push(harness.NewAttachment(img, grypeType, []byte(document))))
+		}
+
+		scan("")
+		r.wantAnnounced("a finding without a fix", "v1 : CVE-1")
+		wantParts(t, "the chat", chat.chat(), "has new findings: 1 critical")
+
+		// The chat has known the finding for a while, but mustn't hold the fix back like a repetition.
+		scan(`"3.0.2"`)
+		wantParts(t, "the first fix", r.bodies(), `"fixed":"3.0.2","newly_fixable":true`)
+		wantParts(t, "the chat", chat.chat(), "`CVE-1` (critical) in `openssl 3.0.1`, now fixed in `3.0.2`")
+
+		scan(`"3.0.2","3.1.1"`)
+		r.wantAnnounced("a second fixed version")
+	})
+}
+
+// teamsSite has a webhook for the administrators, one for the team pay, and one for the team pay/eu within it.
+type teamsSite struct {
+	findingsSite
+	administrators, outer, inner *receiver
+	owner                        string // the credentials of a robot that owns pay
+}
+
+func withTeams(s findingsSite) teamsSite {
+	ctx, control := s.T.Context(), s.Leader().Control()
+
+	hosts := []string{(&url.URL{Host: s.Net.Address()}).Hostname()}
+	s.Must(client.SetOwnerLimits.Run(ctx, control, client.OwnerLimitsChange{AllowHosts: hosts}))
+	s.Must(client.AddUser.Run(ctx, control, client.UserRequest{Name: "root", Password: "a long password"}))
+	s.Must(client.AddGrant.Run(ctx, control, client.Grant{Subject: "anonymous", Right: "push", Pattern: "**"}))
+
+	owned := []client.Grant{{Right: "owner", Pattern: "pay/**"}, {Right: "owner", Pattern: "pay/eu/**"}}
+	lead, err := client.AddRobot.Do(ctx, control, client.RobotRequest{Name: "lead", Grants: owned})
+	s.Must(err)
+
+	return teamsSite{
+		findingsSite:   s,
+		administrators: s.subscribe("security", nil),
+		outer:          s.subscribe("pay-all", func(r *client.WebhookRequest) { r.Namespace = "pay" }),
+		inner:          s.subscribe("pay-eu-all", func(r *client.WebhookRequest) { r.Namespace = "pay/eu" }),
+		owner:          ociclient.Basic("lead", lead.Secret),
+	}
+}
+
+func (s findingsSite) allow(id, namespace, lifetime string) {
+	key := client.AllowlistKey{ID: id, Pattern: "pay/eu/**", Namespace: namespace}
+	entry := client.AllowlistEntry{AllowlistKey: key, Reason: "later", Expires: lifetime}
+	s.Must(client.AddAllowlistEntry.Run(s.T.Context(), s.Leader().Control(), entry))
+}
+
+func TestTeamDismissesFindingsOnlyForItsOwnWebhooks(t *testing.T) {
+	testFindings(t, 1, func(t *testing.T, site findingsSite) {
+		s := withTeams(site)
+		s.allow("CVE-1", "", "90d")
+		s.allow("CVE-2", "pay", "90d")
+		s.allow("CVE-3", "pay/eu", "90d")
+
+		img := s.push("pay/eu/api:v1")
+		vex := `{"@context":"https://openvex.dev/ns/v0.2.0","statements":[
+			{"vulnerability":{"name":"CVE-4"},"status":"not_affected"}]}`
+		s.Must(s.Leader().As(s.owner).Push(harness.NewAttachment(img, "application/openvex+json", []byte(vex))))
+
+		s.scanImage(img, "CVE-1:High CVE-2:High CVE-3:High CVE-4:High")
+		s.administrators.wantAnnounced("four dismissed findings", "v1 : CVE-2 CVE-3 CVE-4")
+		s.outer.wantAnnounced("four dismissed findings", "v1 : CVE-3")
+		s.inner.wantAnnounced("four dismissed findings")
+	})
+}
+
+func TestFindingIsAnnouncedWhenItsAllowlistEntryHasExpired(t *testing.T) {
+	testFindings(t, 1, func(t *testing.T, site findingsSite) {
+		s := withTeams(site)
+		s.allow("CVE-1", "pay", "1h")
+		img := s.push("pay/eu/api:v1")
+
+		s.scanImage(img, "CVE-1:High")
+		s.administrators.wantAnnounced("the first scan", "v1 : CVE-1")
+		s.outer.wantAnnounced("the first scan")
+
+		time.Sleep(time.Hour)
+		s.scanImage(img, "CVE-1:High")
+		s.administrators.wantAnnounced("the end of the team's entry")
+		s.outer.wantAnnounced("the end of the team's entry", "v1 : CVE-1")
+
+		s.scanImage(img, "CVE-1:High")
+		s.outer.wantAnnounced("another scan")
+
+		request := client.EventsRequest{Types: client.EventVulnerable}
+		page, err := client.ListEvents.Do(t.Context(), s.Leader().Control(), request)
+		if err != nil || len(page.Events) != 1 {
+			t.Errorf("the API lists the events %+v (error %v), want only the one for the administrators", page.Events, err)
+		}
+	})
+}
+
+func TestFindingInAPulledBuildIsAnnounced(t *testing.T) {
+	testFindings(t, 1, func(t *testing.T, s findingsSite) {
+		r := s.subscribe("all", nil)
+		time.Sleep(time.Second)
+
+		// Both builds share a platform, and only the current one has a statement.
+		platform := harness.NewImage("app", "", 10)
+		replaced, _ := harness.NewAttestedImage("latest", false, platform)
+		current, _ := harness.NewAttestedImage("latest", false, platform)
+		s.Must(s.Leader().Push(replaced))
+		s.Must(s.Leader().Pull(replaced))
+		s.Must(s.Leader().Push(current))
+		s.Must(s.Leader().Images().Leases.ReportPulls(t.Context()))
+
+		vex := `{"@context":"https://openvex.dev/ns/v0.2.0","statements":[
+			{"vulnerability":{"name":"CVE-1"},"status":"not_affected"}]}`
+		s.Must(s.Leader().Push(harness.NewAttachment(current, "application/openvex+json", []byte(vex))))
+
+		s.scanImage(platform, "CVE-1:High")
+		wantParts(t, "the webhook", r.bodies(), `"digest":"`+replaced.Digest.String(), "CVE-1")
 	})
 }

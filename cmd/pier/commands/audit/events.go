@@ -313,7 +313,11 @@ func describeEvent(e client.Event) (string, []string) {
 func describeFindings(findings client.NewFindings) string {
 	var worst []string
 	for _, finding := range findings.Worst {
-		worst = append(worst, fmt.Sprintf("%s (%s)", finding.ID, finding.Severity))
+		details := finding.Severity
+		if finding.NewlyFixable {
+			details += ", now fixable"
+		}
+		worst = append(worst, fmt.Sprintf("%s (%s)", finding.ID, details))
 	}
 
 	count := 0

@@ -36,7 +36,8 @@ func TestRuntimesOfAPusherGetOnlySignedImages(t *testing.T) {
 		"Docker": func(image string) (string, error) { return ci.run("docker", "pull", image) },
 		"Podman": func(image string) (string, error) { return ci.run("podman", "pull", image) },
 	}
-	for name, c := range map[string]client{"containerd": newCtr(t, newKit(t)), "containerd 2": newContainerd2(t, newKit(t))} {
+	versions := map[string]client{"containerd": newCtr(t, newKit(t)), "containerd 2": newContainerd2(t, newKit(t))}
+	for name, c := range versions {
 		must(c.login(node[1], "ci", secret))
 		runtimes[name] = func(image string) (string, error) { return c.(*ctr).images("pull", node[1], image) }
 
