@@ -305,9 +305,9 @@ func (h *fullHistory) importImage() {
 
 		report := put
 		report.Findings = &NewFindings{Image: put.Digest, New: SeverityCounts{1}, Worst: []Finding{{ID: "CVE-1"}}}
-		h.sendSome(report)
-
-		report.TeamFindings = []TeamFindings{{Namespace: "a"}}
+		if len(put.Tags) > 0 {
+			report.TeamFindings = []TeamFindings{{Namespace: "a"}}
+		}
 		h.sendSome(report)
 	}
 	h.send(ImportManifest{Put: put, Keep: h.oneIn(2)})

@@ -3,6 +3,7 @@ package images
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -45,6 +46,8 @@ func (l *Leases) ReportPulls(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
+	l.pulls.forgetReplaced(l.state)
 
 	for {
 		batch := l.pulls.take()
@@ -151,12 +154,14 @@ type pendingPulls struct {
 	// soon, because it may be all that protects the manifest, and a crash would lose it.
 	urgent atomic.Bool
 
-	mu      sync.Mutex
-	waiting map[fsm.Use]struct{}
+	mu sync.Mutex
+	// waiting holds the tag that a pusher has checked, or "" if the manifest has been used in any other way.
+	waiting map[fsm.Use]oci.Tag
 }
 
-// record adds a pull to the set, unless the manifest's stored pull time is recent.
-func (p *pendingPulls) record(repo oci.Repo, manifest fsm.ManifestInfo) {
+// record adds a pull to the set, unless the manifest's stored pull time is recent. checked is empty unless the pull is
+// only a pusher's check of that tag.
+func (p *pendingPulls) record(repo oci.Repo, manifest fsm.ManifestInfo, checked oci.Tag) {
 	// Use the absolute difference, because a leader with a wrong clock may have stored a time far in the future.
 	age := time.Since(manifest.Pulled).Abs()
 	if age < p.resolution {
@@ -167,12 +172,40 @@ func (p *pendingPulls) record(repo oci.Repo, manifest fsm.ManifestInfo) {
 	defer p.mu.Unlock()
 
 	if p.waiting == nil {
-		p.waiting = make(map[fsm.Use]struct{})
+		p.waiting = make(map[fsm.Use]oci.Tag)
 	}
-	p.waiting[fsm.Use{Repo: repo, Digest: manifest.Digest, Pull: true}] = struct{}{}
+
+	use := fsm.Use{Repo: repo, Digest: manifest.Digest, Pull: true}
+	if earlier, isWaiting := p.waiting[use]; isWaiting && earlier != checked {
+		checked = ""
+	}
+	p.waiting[use] = checked
 
 	if age > minutesPerHour*p.resolution {
 		p.urgent.Store(true)
+	}
+}
+
+// forgetReplaced removes the pushers' checks of tags that have moved since. A check counts as a pull, because the
+// pusher skips its push if the tag already has its image. An image that the pusher has replaced must not stay live.
+func (p *pendingPulls) forgetReplaced(state *fsm.State) {
+	p.mu.Lock()
+	checks := maps.Clone(p.waiting)
+	p.mu.Unlock()
+
+	for use, tag := range checks {
+		if tag == "" {
+			continue
+		}
+		if current, err := state.ResolveTag(use.Repo, tag); err != nil || current == use.Digest {
+			continue
+		}
+
+		p.mu.Lock()
+		if p.waiting[use] == tag {
+			delete(p.waiting, use)
+		}
+		p.mu.Unlock()
 	}
 }
 
@@ -198,6 +231,6 @@ func (p *pendingPulls) putBack(uses []fsm.Use) {
 	defer p.mu.Unlock()
 
 	for _, use := range uses {
-		p.waiting[use] = struct{}{}
+		p.waiting[use] = ""
 	}
 }

@@ -14,7 +14,7 @@ func TestPullIsRecordedUnlessThePreviousOneIsRecent(t *testing.T) {
 		time.Minute / 2: 0, 2 * time.Minute: 1, -365 * 24 * time.Hour: 1,
 	} {
 		p := pendingPulls{resolution: time.Minute}
-		p.record("a", fsm.ManifestInfo{Pulled: time.Now().Add(-ago)})
+		p.record("a", fsm.ManifestInfo{Pulled: time.Now().Add(-ago)}, "")
 		if got := len(p.take()); got != noted {
 			t.Errorf("with the previous pull %v ago, %d pulls were recorded, want %d", ago, got, noted)
 		}

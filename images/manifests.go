@@ -120,7 +120,11 @@ func (m *Manifests) Admit(
 		return found, nil
 	}
 	if !caller.Inspecting {
-		m.leases.pulls.record(ref.Repo, found.ManifestInfo)
+		var checked oci.Tag
+		if caller.Pushing {
+			checked = ref.Tag
+		}
+		m.leases.pulls.record(ref.Repo, found.ManifestInfo, checked)
 	}
 
 	if ref.Tag != "" {

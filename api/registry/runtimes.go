@@ -4,8 +4,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-
-	"pier/api/access/httpguard"
 )
 
 // A signature policy exempts the accounts that may push or scan, because their tools must read an image before it is
@@ -30,7 +28,4 @@ func productOf(r *http.Request) string {
 	return strings.ToLower(product)
 }
 
-// isRuntimePull reports whether a container runtime reads a manifest, and does so for another reason than a push.
-func isRuntimePull(r *http.Request, rt route, s *httpguard.Session) bool {
-	return slices.Contains(runtimes, productOf(r)) && intentOf(r, rt, s.TokenPurpose(rt.repo)) != pushing
-}
+func isRuntime(r *http.Request) bool { return slices.Contains(runtimes, productOf(r)) }

@@ -23,7 +23,10 @@ func (h *base) resolve(
 ) (images.Resolved, error) {
 	caller := s.Who()
 	caller.Inspecting = r.Header.Get(model.HeaderInspect) != ""
-	caller.IsRuntime = isRuntimePull(r, rt, s)
+
+	isPushing := intentOf(r, rt, s.TokenPurpose(rt.repo)) == pushing
+	caller.Pushing = isPushing && r.Method == http.MethodHead
+	caller.IsRuntime = isRuntime(r) && !isPushing
 
 	mirrored := h.mirrorFor(rt, s)
 	if mirrored == nil {

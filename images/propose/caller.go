@@ -31,6 +31,8 @@ type Caller struct {
 	// Scanning is set if the request says that it is part of a scan. See Scans for the effect on reads. An attachment
 	// that is pushed in this way replaces the caller's earlier result.
 	Scanning bool
+	// Pushing is set if the caller looks a manifest up in order to decide whether to push it.
+	Pushing bool
 	// IsRuntime is set if a container runtime is pulling. No permission then exempts the caller from a signature policy.
 	IsRuntime bool
 	// SyncStart is the log index at which a sync run of an upstream began. It is 0 for all other callers.

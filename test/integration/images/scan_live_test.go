@@ -108,6 +108,28 @@ func TestScansAndSearchesCoverTheSameLiveImages(t *testing.T) {
 	})
 }
 
+// Most clients ask what a tag points at before they move it.
+func TestPushDoesNotKeepTheReplacedImageLive(t *testing.T) {
+	testLive(t, func(s liveSite) {
+		check := func(tag string) { s.Want(s.Do("HEAD", "/v2/app/manifests/"+tag, nil, "Pier-Pushing: true"), 200, "") }
+
+		s.push("replaced", "latest")
+		check("latest")
+
+		s.pull(s.push("pulled", "latest"))
+		check("latest")
+
+		// This pusher finds its own image, and skips the push.
+		current := s.push("current", "latest")
+		check("latest")
+
+		s.wantLive("after three pushes", "current pulled", 1)
+		if info, err := s.Nodes[0].State.StatManifest("app", current); err != nil || info.Pulled.IsZero() {
+			s.Errorf("the image whose push was skipped = %+v (error %v), want a recorded use", info, err)
+		}
+	})
+}
+
 func TestPulledIndexIsOneLiveImage(t *testing.T) {
 	testLive(t, func(s liveSite) {
 		amd64, arm64 := s.PushPlatform("app", "amd64"), s.PushPlatform("app", "arm64")

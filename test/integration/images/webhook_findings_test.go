@@ -15,6 +15,7 @@ import (
 	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/api/client"
+	"pier/cmd/pier/config"
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/test/kit/bubble"
@@ -730,5 +731,17 @@ func TestFindingInAPulledBuildIsAnnounced(t *testing.T) {
 
 		s.scanImage(platform, "CVE-1:High")
 		wantParts(t, "the webhook", r.bodies(), `"digest":"`+replaced.Digest.String(), "CVE-1")
+	})
+}
+
+func TestTeamsHearWhatTheAdministratorsHearUntilTheUpgradeIsFinalized(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		previous := func(x *harness.Node, _ *config.Config) { x.Level = 5 }
+		s := withTeams(findingsSite{harness.StartConfigured(t, 1, previous)})
+		s.allow("CVE-1", "pay", "90d")
+
+		s.scanImage(s.push("pay/eu/api:v1"), "CVE-1:High")
+		s.administrators.wantAnnounced("a finding on the team's allowlist", "v1 : CVE-1")
+		s.outer.wantAnnounced("a finding on the team's allowlist", "v1 : CVE-1")
 	})
 }
