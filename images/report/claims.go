@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"hash/fnv"
@@ -83,19 +84,24 @@ type identity struct {
 	manifests []digest.Digest
 	// names holds their digests, those of their configurations, and the references that Syft derives from the latter.
 	names map[string]bool
+	// err says why some names may be missing.
+	err error
 }
 
-// namesOtherImage reports whether a scan or an SBOM says that it is about something else than the given manifest or one
-// of its platforms. The result is true as well if the document names an image, and the manifest can't be read.
-func (r *reading) namesOtherImage(document *Report, subject digest.Digest) bool {
+// namesOtherImage reports whether a scan or an SBOM names an image that isn't known to be the given manifest or one of
+// its platforms. If an error is returned as well, a manifest that might prove otherwise can't be read.
+func (r *reading) namesOtherImage(document *Report, subject digest.Digest) (bool, error) {
 	if len(document.claims) == 0 || document.Kind == KindVEX || document.Kind == KindProvenance {
-		return false
+		return false, nil
 	}
 
 	own := r.identityOf(subject)
-	fits := func(name string) bool { return own.names[name] || r.listsAnyOf(digest.Digest(name), own.manifests) }
-	isFalse := func(c claim) bool { return !slices.ContainsFunc(c, fits) }
-	return slices.ContainsFunc(document.claims, isFalse)
+	for _, names := range document.claims {
+		if isTrue, err := r.isTrueOf(names, own); !isTrue {
+			return true, err
+		}
+	}
+	return false, nil
 }
 
 func (r *reading) identityOf(subject digest.Digest) identity {
@@ -103,8 +109,8 @@ func (r *reading) identityOf(subject digest.Digest) identity {
 		return known
 	}
 
-	own := identity{manifests: []digest.Digest{subject}, names: make(map[string]bool)}
-	members, _ := r.inspection.Members(subject) // An image whose platforms aren't all known is never clean.
+	members, err := r.inspection.Members(subject)
+	own := identity{manifests: []digest.Digest{subject}, names: make(map[string]bool), err: err}
 	for _, member := range members {
 		own.manifests = append(own.manifests, member.Digest)
 	}
@@ -113,7 +119,9 @@ func (r *reading) identityOf(subject digest.Digest) identity {
 		own.names[d.String()] = true
 
 		manifest, err := r.inspection.Manifest(d, inspect.MaxDecoded)
-		if imageID := manifest.Config.Digest.String(); err == nil && imageID != "" {
+		own.err = cmp.Or(own.err, err)
+
+		if imageID := manifest.Config.Digest.String(); imageID != "" {
 			// A scan of Syft's SBOM takes the reference in that SBOM for the ID.
 			reference := syftReference(imageID)
 			for _, name := range []string{imageID, reference, syftReference(reference)} {
@@ -126,14 +134,26 @@ func (r *reading) identityOf(subject digest.Digest) identity {
 	return own
 }
 
-// listsAnyOf reports whether a digest is that of a stored index with one of the given platforms.
-func (r *reading) listsAnyOf(index digest.Digest, platforms []digest.Digest) bool {
-	if index.Validate() != nil {
-		return false
+// isTrueOf reports whether a claim names an image, or a stored index that lists it. If not, it also returns the error
+// that may have hidden a proof.
+func (r *reading) isTrueOf(names claim, own identity) (bool, error) {
+	if slices.ContainsFunc(names, func(name string) bool { return own.names[name] }) {
+		return true, nil
 	}
 
-	members, _ := r.inspection.Members(index) // The platforms that have been found are proof enough.
-	return slices.ContainsFunc(members, func(member inspect.Entry) bool {
-		return slices.Contains(platforms, member.Digest)
-	})
+	isOwn := func(member inspect.Entry) bool { return slices.Contains(own.manifests, member.Digest) }
+	firstErr := own.err
+
+	for _, name := range names {
+		if syftReferencePattern.MatchString(name) {
+			continue
+		}
+
+		members, err := r.inspection.Members(digest.Digest(name))
+		if slices.ContainsFunc(members, isOwn) {
+			return true, nil
+		}
+		firstErr = cmp.Or(firstErr, err)
+	}
+	return false, firstErr
 }

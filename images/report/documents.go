@@ -268,7 +268,7 @@ func (s *subject) addCandidates(a attachment) {
 		}
 
 		c := candidate{Attached: a.document(header), attachment: a, position: position}
-		c.OfOtherImage = s.namesOtherImage(header, a.Subject)
+		c.OfOtherImage, _ = s.namesOtherImage(header, a.Subject) // A claim that can't be checked proves nothing.
 		if !slices.ContainsFunc(s.candidates, c.isReplacedBy) {
 			s.candidates = append(s.candidates, c)
 		}

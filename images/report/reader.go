@@ -108,7 +108,12 @@ func (r *Reader) NamesOtherImage(ctx context.Context, repo oci.Repo, layer oci.D
 	call := r.newReading(ctx, repo)
 
 	header, err := call.readHeader(layer)
-	return err == nil && call.inspection.Has(subject) && call.namesOtherImage(header, subject)
+	if err != nil {
+		return false
+	}
+
+	isOther, err := call.namesOtherImage(header, subject)
+	return isOther && err == nil
 }
 
 // SayTheSame reports whether the documents in two layers are of the same kind, and have the same findings. SBOMs must
