@@ -172,8 +172,9 @@ var promiseTests = map[string][]string{
 		"promises.TestRemovedNodeServesNothingWhenItsRemovalReturns",
 		"promises.TestRevocationNamesTheNodesThatItCannotBind",
 	},
-	"can't pull an unsigned image": {
+	"gets an unsigned image": {
 		"images.TestOnlySignedImagesArePulled",
+		"images.TestRuntimeNeedsASignatureEvenIfItsAccountMayPush",
 		"images.TestUnsignedContentNeverLeadsToAnImageOrAnArchive",
 	},
 	"What Pier can't read or understand": {
@@ -184,6 +185,7 @@ var promiseTests = map[string][]string{
 	},
 	"is called clean only after": {
 		"images.TestVerdictIsCleanOnlyAfterARecentCompleteScan",
+		"images.TestReportOfAnotherImageMakesNoImageClean",
 		"api.TestVulnerableImageNeverLooksSafe",
 	},
 	"how an image enters or leaves": {
