@@ -44,6 +44,8 @@ type ScanTarget struct {
 	InUse    bool
 	// IsPulled reports that only a pull makes the image live.
 	IsPulled bool
+	// IsGated reports that the repository has a release gate.
+	IsGated bool
 	// Results maps each role, such as model.ScanReport, to the latest result of the query's author and tool.
 	Results map[string]ScanResult
 	// OnlySBOM reports that the layers are missing, so that the SBOM has to be scanned.
@@ -221,7 +223,7 @@ func (p *TargetPage) add(inspection *inspect.Inspection, repo oci.Repo, d, named
 		return err
 	}
 
-	target := ScanTarget{ManifestInfo: info, Repo: repo}
+	target := ScanTarget{ManifestInfo: info, Repo: repo, IsGated: p.isGated}
 	if err := p.findTagsAndUse(&target, indexes); err != nil {
 		return err
 	}

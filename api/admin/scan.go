@@ -191,6 +191,7 @@ func clientScanTarget(target images.ScanTarget) client.ScanTarget {
 		Platform:   target.Platform,
 		InUse:      target.InUse,
 		Pulled:     target.IsPulled,
+		Gated:      target.IsGated,
 		OnlySBOM:   target.OnlySBOM,
 		Expiring:   target.Expiring,
 		SBOM:       attachment(model.ScanSBOM),

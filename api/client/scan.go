@@ -70,6 +70,8 @@ type ScanTarget struct {
 	InUse bool `json:"in_use,omitempty"`
 	// Pulled is true if the image has no tag and isn't in use, but was pulled within the last 30 days.
 	Pulled bool `json:"pulled,omitempty"`
+	// Gated is true if the repository has a release gate.
+	Gated bool `json:"gated,omitempty"`
 	// OnlySBOM is true if the image's layers have been evicted, so that only its SBOM can be scanned.
 	OnlySBOM bool `json:"only_sbom,omitempty"`
 	// Expiring is true if the report has reached half of the age that a policy allows, and should be renewed.

@@ -162,7 +162,6 @@ func (f *follower) listAll(ctx context.Context) error {
 	start := time.Now()
 
 	p := newPlan()
-	p.isRepeated = true
 	for _, selector := range f.Selectors {
 		err := f.list(ctx, selector, p)
 		if client.StatusOf(err) == http.StatusNotFound {
@@ -183,7 +182,9 @@ func (f *follower) listAll(ctx context.Context) error {
 
 	// An image that hasn't been retried for this long is probably gone.
 	maps.DeleteFunc(f.backoffs, func(_ imageKey, b backoff) bool { return time.Since(b.until) > f.Every })
-	f.enqueue(p.due)
+
+	// Leave the images at a release gate to listUntagged, which puts them ahead of these.
+	f.enqueue(slices.DeleteFunc(p.due, mayAwaitRelease))
 	return nil
 }
 
@@ -192,7 +193,6 @@ func (f *follower) listUntagged(ctx context.Context) {
 	start := time.Now()
 
 	p := newPlan()
-	p.isRepeated = true
 	p.onlyUntagged = true
 	for _, selector := range f.Selectors {
 		_ = f.list(ctx, selector, p)
@@ -236,8 +236,17 @@ func (f *follower) enqueue(due []client.ScanTarget) {
 }
 
 func isUrgent(t client.ScanTarget) bool {
-	return t.Failure == nil && (t.Report == nil || (isUntagged(t) && t.Expiring))
+	switch {
+	case t.Failure != nil:
+		return false
+	case isUntagged(t):
+		return mayAwaitRelease(t) && (t.Report == nil || t.Expiring)
+	}
+	return t.Report == nil
 }
+
+// mayAwaitRelease reports whether an image is among those that listUntagged finds.
+func mayAwaitRelease(t client.ScanTarget) bool { return isUntagged(t) && (t.Gated || !t.Pulled) }
 
 // isUntagged reports whether an image has no tag, and isn't in use either.
 func isUntagged(t client.ScanTarget) bool { return len(t.Tags) == 0 && !t.InUse }

@@ -154,8 +154,6 @@ type plan struct {
 
 	// These say which untagged images to list; see client.ScanTargetsRequest.
 	skipUntagged, onlyUntagged bool
-	// isRepeated is set by Follow, which lists the images again and again.
-	isRepeated bool
 }
 
 func newPlan() *plan { return &plan{listed: map[imageKey]bool{}} }
@@ -227,7 +225,7 @@ func (r *runner) classify(target client.ScanTarget, now time.Time, p *plan) {
 
 	// Follow renews the report of an image that isn't live only as often as a release gate needs.
 	isLive := !isUntagged(target) || target.Pulled
-	isRecent := isYounger(target.Report, r.Every) || (p.isRepeated && !isLive && target.Report != nil)
+	isRecent := isYounger(target.Report, r.Every) || (p.onlyUntagged && !isLive && target.Report != nil)
 	if target.Failure != nil || target.Expiring || !isRecent {
 		p.due = append(p.due, target)
 		return
@@ -239,15 +237,18 @@ func (r *runner) classify(target client.ScanTarget, now time.Time, p *plan) {
 	}
 }
 
-// inOrder groups targets by digest, and sorts the groups. Images in use come first, and those whose last scan failed
-// come last, since they may hang again. Otherwise, the image that has waited longest goes first.
+// inOrder groups targets by digest, and sorts the groups. Images in use come first, and those that were only pulled
+// follow the tagged ones. Those whose last scan failed come last, since they may hang again. Otherwise, the image that
+// has waited longest goes first.
 func inOrder(targets []client.ScanTarget) [][]client.ScanTarget {
 	rank := func(t client.ScanTarget) int {
 		switch {
 		case t.Failure != nil:
-			return 2
+			return 3
 		case t.InUse:
 			return 0
+		case t.Pulled:
+			return 2
 		}
 		return 1
 	}

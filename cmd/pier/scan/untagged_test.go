@@ -18,7 +18,7 @@ func TestExpiringUntaggedImageGoesAheadOfTheBacklog(t *testing.T) {
 	aged := func(age time.Duration) *client.ScanAttachment { return &client.ScanAttachment{Pushed: now.Add(-age)} }
 
 	p := newPlan()
-	p.isRepeated = true
+	p.onlyUntagged = true
 	f.classify(client.ScanTarget{Repository: "prod/app", Digest: "valid", Report: aged(48 * time.Hour)}, now, p)
 	f.classify(client.ScanTarget{Repository: "prod/db", Digest: "old", Report: aged(time.Hour), Expiring: true}, now, p)
 	f.classify(client.ScanTarget{Repository: "app", Digest: "live", Report: aged(48 * time.Hour), Pulled: true}, now, p)

@@ -2,6 +2,7 @@ package scanners
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -63,5 +64,29 @@ func TestFollowScansARefusedImageFirst(t *testing.T) {
 	if err := scan.Follow(ctx, s.api, o); first.Digest != refused.Digest.String() {
 		t.Errorf("first result of scan.Follow = %+v (error: %v), want the image %s, whose tag was refused",
 			first, err, refused.Digest)
+	}
+}
+
+func TestFollowScansAPulledImageAfterTheTaggedOnes(t *testing.T) {
+	s := newSite(t)
+	must(t, s.Pull(s.image))
+	current := harness.NewImage(s.image.Repo, s.image.Tag, 100)
+	must(t, s.Push(current))
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	var scanned []string
+	o := s.options(replay)
+	o.Every = time.Hour
+	o.OnResult = func(result scan.Result) {
+		if scanned = append(scanned, result.Digest); len(scanned) == 2 {
+			cancel()
+		}
+	}
+
+	err := scan.Follow(ctx, s.api, o)
+	if want := []string{current.Digest.String(), s.image.Digest.String()}; !slices.Equal(scanned, want) {
+		t.Errorf("scan.Follow has scanned %v (error: %v), want %v", scanned, err, want)
 	}
 }
