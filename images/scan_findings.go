@@ -115,11 +115,14 @@ func (s *Scans) audiencesOf(caller propose.Caller, repo oci.Repo) ([]*report.Tru
 		return nil, err
 	}
 
+	// A statement is silent only if none of the administrators' gates would refuse the image.
+	gates = slices.DeleteFunc(gates, func(gate fsm.ScanGate) bool { return gate.Namespace != "" })
+
 	var trusted []string
-	for _, gate := range gates {
-		if gate.Namespace == "" {
-			trusted = append(trusted, gate.Trusted...)
-		}
+	if len(gates) > 0 {
+		trusted = slices.DeleteFunc(slices.Clone(gates[0].Trusted), func(name string) bool {
+			return slices.ContainsFunc(gates, func(gate fsm.ScanGate) bool { return !slices.Contains(gate.Trusted, name) })
+		})
 	}
 
 	authors := *s.authors.Load()

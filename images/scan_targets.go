@@ -84,7 +84,7 @@ type TargetPage struct {
 	lists    []InUseList
 	live     Liveness      // of the current repository
 	isGated  bool          // whether the current repository has a release gate
-	rules    fsm.ScanRules // of the current repository
+	rules    fsm.ScanRules // of the current repository, with the shortest age that one of its gates allows
 	examined int
 	began    time.Time
 }
@@ -152,6 +152,10 @@ func (p *TargetPage) enter(repo oci.Repo) error {
 	p.rules, err = p.scans.state.ScanRules(repo)
 	if err != nil {
 		return err
+	}
+
+	for _, gate := range gates {
+		p.rules.MaxAge = min(p.rules.MaxAge, gate.Age())
 	}
 
 	p.live, err = LivenessIn(p.scans.state, p.scans.inspector, p.lists, repo)

@@ -685,6 +685,29 @@ func TestTeamDismissesFindingsOnlyForItsOwnWebhooks(t *testing.T) {
 	})
 }
 
+func TestStatementSilencesTheAdministratorsOnlyIfAllTheirGatesTrustIt(t *testing.T) {
+	testFindings(t, 1, func(t *testing.T, site findingsSite) {
+		s := withTeams(site)
+		vex := `{"@context":"https://openvex.dev/ns/v0.2.0","statements":[
+			{"vulnerability":{"name":"CVE-1"},"status":"not_affected"}]}`
+
+		scanUnder := func(gate client.Policy, image string) {
+			gate.ScannedTags, gate.FailOn = []string{"release"}, "high"
+			s.Must(client.SetPolicy.Run(t.Context(), s.Leader().Control(), gate))
+
+			img := s.push(image)
+			s.Must(s.Leader().As(s.owner).Push(harness.NewAttachment(img, "application/openvex+json", []byte(vex))))
+			s.scanImage(img, "CVE-1:High")
+		}
+
+		scanUnder(client.Policy{Pattern: "pay/**", Trust: []string{"lead"}}, "pay/api:v1")
+		s.administrators.wantAnnounced("a statement that the only gate trusts")
+
+		scanUnder(client.Policy{Pattern: "**"}, "pay/web:v2")
+		s.administrators.wantAnnounced("a statement that one of two gates trusts", "v2 : CVE-1")
+	})
+}
+
 func TestFindingIsAnnouncedWhenItsAllowlistEntryHasExpired(t *testing.T) {
 	testFindings(t, 1, func(t *testing.T, site findingsSite) {
 		s := withTeams(site)

@@ -243,6 +243,7 @@ func TestRequiredScanIsDueAgainAtHalfItsMaximumAge(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		q := startQuarantine(t, 1, nil)
 		q.setPolicy(client.Policy{Pattern: "hub/**", MaxScanAge: "1h"})
+		q.setPolicy(client.Policy{Pattern: "hub/app", MaxScanAge: "30d"}) // The gate keeps its own age.
 		q.publishAndScan()
 
 		api := q.Leader().Control()
