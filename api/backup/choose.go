@@ -19,17 +19,19 @@ func (e *AmbiguousError) Error() string {
 	return fmt.Sprintf("the backups may be from %d different clusters", len(e.Candidates))
 }
 
-// Choose returns the backup to restore. It is like Find, but if the time is zero, it returns an *AmbiguousError unless
-// all backups are known to be from one cluster.
+// Choose returns the backup to restore. It is like Find, but unless the time is exactly that of a backup, it returns an
+// *AmbiguousError if the backups up to that time aren't known to be from one cluster.
 func (t *Target) Choose(ctx context.Context, at time.Time) (Point, error) {
-	if !at.IsZero() {
-		return t.Find(ctx, at)
+	newest, err := t.Find(ctx, at)
+	if err != nil || newest.Time.Equal(at) {
+		return newest, err
 	}
 
 	points, err := t.Points(ctx)
 	if err != nil {
 		return Point{}, err
 	}
+	points = slices.DeleteFunc(points, func(p Point) bool { return p.Time.After(newest.Time) })
 
 	var candidates []Point
 	for _, point := range slices.Backward(points) {
@@ -42,5 +44,5 @@ func (t *Target) Choose(ctx context.Context, at time.Time) (Point, error) {
 	if len(candidates) > 1 {
 		return Point{}, &AmbiguousError{Candidates: candidates}
 	}
-	return candidates[0], nil
+	return newest, nil
 }

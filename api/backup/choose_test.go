@@ -45,8 +45,14 @@ func TestRestoreDoesNotGuessBetweenClusters(t *testing.T) {
 			t.Errorf("among the backups of %q, the candidates are %+v (%v), want the days %v", clusters, candidates, err, want)
 		}
 
-		if chosen, err := target.Choose(t.Context(), day(1)); !isOfDay(chosen, 1) {
-			t.Errorf("among the backups of %q, the first day selects %+v (%v), want its backup", clusters, chosen, err)
+		for at, n := range map[time.Time]int{day(want[0]): want[0], day(1).Add(time.Hour): 1} {
+			if chosen, err := target.Choose(t.Context(), at); !isOfDay(chosen, n) {
+				t.Errorf("among the backups of %q, %s selects %+v (%v), want that of day %d", clusters, at, chosen, err, n)
+			}
+		}
+
+		if _, err := target.Choose(t.Context(), day(9)); (err == nil) != (len(want) == 1) {
+			t.Errorf("among the backups of %q, a later time yields %v, want an error for several clusters", clusters, err)
 		}
 	}
 }

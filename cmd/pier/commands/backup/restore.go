@@ -120,7 +120,7 @@ func askForTime(target string, candidates []backup.Point) error {
 		fmt.Fprintf(&choices, "\n  --at %s  %s", point.Time.Format(time.RFC3339), contents)
 	}
 
-	return cli.UsageError("%s may have the backups of several clusters, so choose one with --at. "+
+	return cli.UsageError("%s may have the backups of several clusters, so choose one by its exact time with --at. "+
 		"These are the newest of each:%s", target, choices.String())
 }
 
