@@ -25,6 +25,8 @@ type Mirrors interface {
 	// UpstreamOf returns the upstream of an existing mirrored repository, and nil for any other name. Such a repository
 	// accepts attachments, although CheckPush refuses it.
 	UpstreamOf(name oci.Repo) Upstream
+	// MayFetchFor reports whether an upstream may bring new images into a repository that a policy pattern covers.
+	MayFetchFor(policyPattern string) bool
 	// ReserveQuota evicts cached layers if a mirrored repository's quota has no space for size more bytes, and keeps
 	// that space until release is called. It returns fsm.ErrQuota if too little can be evicted.
 	ReserveQuota(ctx context.Context, name oci.Repo, d digest.Digest, size int64) (release func(), err error)

@@ -19,11 +19,11 @@ type Tightening struct {
 	Policy fsm.Policy
 	// Rules describes the protections, such as "immutable v* from **".
 	Rules []string
-	// Blocked names an image that could no longer be pulled, or a mirrored repository whose new images would be held
-	// back. It is empty if there is none, and it is the policy's pattern if the images couldn't be checked.
+	// Blocked names an image that could no longer be pulled, and is empty if there is none. It is the policy's pattern if
+	// the images couldn't be checked, or if an upstream may serve images there that Pier hasn't seen yet.
 	Blocked string
 
-	mayBlock bool
+	hasSigners, hasGate bool
 }
 
 // Tightenings returns the policies that become stricter when the upgrade is finalized, which are none afterwards. It
@@ -35,7 +35,13 @@ func (i *Images) Tightenings(ctx context.Context) ([]Tightening, error) {
 	}
 
 	for n, tightening := range found {
-		if !tightening.mayBlock {
+		// In a pull-through cache, a gate holds back pulls, and not only the tagging of images.
+		mayBlock := tightening.hasSigners || tightening.hasGate
+		if mayBlock && i.Gate.mirrors().MayFetchFor(tightening.Policy.Pattern) {
+			found[n].Blocked = tightening.Policy.Pattern
+			continue
+		}
+		if !tightening.hasSigners {
 			continue
 		}
 
@@ -47,7 +53,7 @@ func (i *Images) Tightenings(ctx context.Context) ([]Tightening, error) {
 	return found, nil
 }
 
-// FinalizationBlocksPulls reports whether finalizing the upgrade would block a pull, or whether that can't be ruled out.
+// FinalizationBlocksPulls reports whether finalizing the upgrade may block a pull.
 func (i *Images) FinalizationBlocksPulls(ctx context.Context) bool {
 	found, err := i.Tightenings(ctx)
 	return err != nil || slices.ContainsFunc(found, func(t Tightening) bool { return t.Blocked != "" })
@@ -85,7 +91,9 @@ func findTightenings(state *fsm.State) ([]Tightening, error) {
 		}
 
 		if len(rules) > 0 {
-			found = append(found, Tightening{Policy: policy.Policy, Rules: rules, mayBlock: own.hasSigners || own.hasGate})
+			found = append(found, Tightening{
+				Policy: policy.Policy, Rules: rules, hasSigners: own.hasSigners, hasGate: own.hasGate,
+			})
 		}
 	}
 	return found, nil
@@ -180,12 +188,6 @@ func (i *Images) findBlockedIn(ctx context.Context, repo oci.Repo) (string, erro
 		return "", err
 	}
 
-	// In a mirrored repository, a gate holds back the pulls of new images, and not only their tagging.
-	if g.hasGate {
-		if isMirrored, err := state.IsMirrored(repo); err != nil || isMirrored {
-			return string(repo), err
-		}
-	}
 	if !g.hasSigners {
 		return "", ctx.Err()
 	}

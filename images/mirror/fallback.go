@@ -5,6 +5,7 @@ import (
 
 	"pier/fsm"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // A client that uses Pier as a mirror falls back to the upstream when Pier refuses an image, and so bypasses a
@@ -39,4 +40,12 @@ func (u Upstream) isSignedUnder(policy fsm.Policy) bool {
 	_, coversPart := below(u.As, policy.Pattern)
 	coversAll := policy.Matches(oci.Repo(u.As + "/**"))
 	return coversPart || coversAll
+}
+
+// MayFetchFor implements images.Mirrors.
+func (m *Mirror) MayFetchFor(policyPattern string) bool {
+	return slices.ContainsFunc(m.Upstreams(), func(u Upstream) bool {
+		mirrored := string(pattern.Namespace(u.As).Pattern())
+		return !u.Offline && (fsm.PatternCovers(mirrored, policyPattern) || fsm.PatternCovers(policyPattern, mirrored))
+	})
 }

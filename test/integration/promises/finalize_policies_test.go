@@ -99,3 +99,25 @@ func TestFinalizationWaitsWhileStricterPoliciesWouldBlockAPull(t *testing.T) {
 		}
 	})
 }
+
+func TestFinalizationWaitsForAGateOnAnEmptyCache(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := startPreviousVersion(t, 1)
+		x := c.Nodes[0]
+		g := enableAccessControl(t, c, nil)
+
+		hub := client.UpstreamRequest{Name: "http://127.0.0.1:1", Settings: client.UpstreamSettings{"as": "hub"}}
+		c.Must(client.AddUpstream.Run(t.Context(), x.Control(), hub))
+
+		for repositories, tags := range map[string]string{"**": "v*", "hub/**": "stable", "team/**": "stable"} {
+			gate := client.Policy{Pattern: repositories, ScannedTags: []string{tags}, FailOn: "high"}
+			c.Must(client.SetPolicy.Run(t.Context(), x.Control(), gate))
+		}
+		restartWithLevel(c, fsm.Level, x)
+
+		got := stricterPolicies(g)
+		if !strings.Contains(got, "may block pulls of hub/**;") || !strings.Contains(got, "team/** becomes stricter") {
+			t.Errorf("the doctor says %s, want the finalization to wait for hub/**, and not for team/**", got)
+		}
+	})
+}
