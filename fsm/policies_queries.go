@@ -140,7 +140,9 @@ func (s *State) PoliciesWith(draft Draft, name string) (applied []PolicyUse, rul
 		return nil, Policy{}, err
 	}
 
-	isUnrelated := func(exception string) bool { return !PatternCovers(exception, name) && !PatternCovers(name, exception) }
+	isUnrelated := func(exception string) bool {
+		return !PatternCovers(exception, name) && !PatternCovers(name, exception)
+	}
 	for i, policy := range applied {
 		applied[i].Except = slices.DeleteFunc(slices.Clone(policy.Except), isUnrelated)
 	}

@@ -71,7 +71,7 @@ func (i *Images) PlanPolicies(edits []fsm.EditPolicy, planned Planned) (PolicyPl
 
 	for n, change := range plan.Changes {
 		if change.Refusal == nil {
-			plan.Changes[n].Refusal = i.checkInDraft(change, plan.After)
+			plan.Changes[n].Refusal = i.checkInPlan(change, plan)
 		}
 	}
 
@@ -137,12 +137,12 @@ func (i *Images) planChange(edit fsm.EditPolicy, planned Planned) (PolicyChange,
 	return PolicyChange{PolicyResult: result, Edit: edit}, nil
 }
 
-// checkInDraft makes the checks that depend on all changes of a plan.
-func (i *Images) checkInDraft(change PolicyChange, draft fsm.Draft) error {
+// checkInPlan makes the checks that depend on all changes of a plan.
+func (i *Images) checkInPlan(change PolicyChange, plan PolicyPlan) error {
 	state := i.Catalog.state
 	requested := change.Edit.Requested()
 
-	_, rules, err := state.PoliciesWith(draft, requested.Pattern)
+	_, rules, err := state.PoliciesWith(plan.After, requested.Pattern)
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,8 @@ func (i *Images) checkInDraft(change PolicyChange, draft fsm.Draft) error {
 	if state.AwaitsFinalization(change.Edit.Command()) {
 		return model.ErrNotFinalized
 	}
-	return nil
+
+	return cmp.Or(checkKeepsGateAges(state, change, plan), checkKeepsSigners(state, change, plan))
 }
 
 // MayRequireMoreSigners reports whether a change that names no signers can nevertheless make further ones apply. That

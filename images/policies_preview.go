@@ -225,7 +225,7 @@ type baseline struct {
 	signers fsm.SignerRule
 }
 
-// storedRules applies the rules that a repository has before the plan. The result is empty unless the forecast is detailed.
+// storedRules applies a repository's rules from before the plan. The result is empty unless the forecast is detailed.
 func (f *forecaster) storedRules(repo oci.Repo, contents retention.Repository) (baseline, error) {
 	if !f.detailed {
 		return baseline{}, nil

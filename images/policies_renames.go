@@ -60,6 +60,8 @@ func loosenedRule(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace)
 		return "signers"
 	case !now.SignedTags.Covers(old.SignedTags):
 		return "signed-tags"
+	case !keepsNamedTags(before, after, inLayer):
+		return "keep-tags"
 	case !keepsGates(before, after, inLayer):
 		return "scanned-tags"
 	case now.Scan.MaxAge > old.Scan.MaxAge:
@@ -72,6 +74,22 @@ func loosenedRule(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace)
 		return "quota"
 	}
 	return ""
+}
+
+// keepsNamedTags reports whether some layers still protect all tags that they have kept by name.
+func keepsNamedTags(before, after []fsm.PolicyUse, inLayer func(pattern.Namespace) bool) bool {
+	now := fsm.Safeguards(after, inLayer)
+	successors := slices.Concat(now.RetentionRules(), now.Spared)
+
+	isLost := func(old fsm.RetentionRule) bool {
+		keeps := func(rule fsm.RetentionRule) bool {
+			return rule.Tags.Covers(old.Tags) && rule.KeepTags.Covers(old.KeepTags)
+		}
+		return !now.Immutable.Covers(old.KeepTags) && !slices.ContainsFunc(successors, keeps)
+	}
+
+	old := fsm.Safeguards(before, inLayer)
+	return !slices.ContainsFunc(slices.Concat(old.RetentionRules(), old.Spared), isLost)
 }
 
 // keepsGates reports whether each gate of some layers has a successor that is at least as strict.

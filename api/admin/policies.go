@@ -200,7 +200,9 @@ func (ps policies) removePolicy(
 	return ps.change(ctx, s, client.PolicyEdit{Pattern: in.Pattern, Namespace: in.Namespace, Remove: true})
 }
 
-func (ps policies) change(ctx context.Context, s *httpguard.Session, in client.PolicyEdit) (client.PolicyEffect, error) {
+func (ps policies) change(
+	ctx context.Context, s *httpguard.Session, in client.PolicyEdit,
+) (client.PolicyEffect, error) {
 	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return client.PolicyEffect{}, err
 	}

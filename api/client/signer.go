@@ -46,8 +46,8 @@ type Verification struct {
 	Policy string `json:"policy,omitempty"`
 }
 
-// UnsignedTag is a tag whose image lacks a required signature. Only callers with the `push` permission can pull the
-// image.
+// UnsignedTag is a tag whose image lacks a required signature. Only the tools of an account that may push or scan
+// can read the image, and no container runtime.
 type UnsignedTag struct {
 	// Repository is the name of the tag's repository.
 	Repository string `json:"repository"`

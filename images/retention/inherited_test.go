@@ -21,7 +21,8 @@ func TestInheritedKeepTagsOnlySpareTags(t *testing.T) {
 	for i, name := range [][2]string{
 		{"release-1", "a"}, {"build-3", "b"}, {"build-2", "a"}, {"build-1", "c"}, {"release-0", "d"}, {"other", "c"},
 	} {
-		tags = append(tags, Tag{Tag: oci.Tag(name[0]), Digest: digest.FromString(name[1]), Rank: [fsm.RankBytes]byte{byte(i)}})
+		rank := [fsm.RankBytes]byte{byte(i)}
+		tags = append(tags, Tag{Tag: oci.Tag(name[0]), Digest: digest.FromString(name[1]), Rank: rank})
 	}
 
 	const deleted = ""

@@ -85,8 +85,8 @@ func TestOwnersOnlyTightenScanRules(t *testing.T) {
 		f.PushArtifact("pay/app", apitest.Runnable("1"), f.As("alice"))
 
 		gates, err := f.Nodes[0].State.ScanGates("pay/app")
-		if err != nil || len(gates) != 2 || gates[0].FailOn != "high" || gates[1].Namespace != "pay" {
-			t.Fatalf("scan gates of pay/app = %+v, %v, want the administrator's gate for high, then the owner's gate",
+		if err != nil || len(gates) != 3 || gates[0].FailOn != "high" || gates[1].Namespace != "pay" {
+			t.Fatalf("scan gates of pay/app = %+v, %v, want the gate for high, the owner's gate and the broadest one",
 				gates, err)
 		}
 

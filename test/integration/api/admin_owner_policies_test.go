@@ -87,6 +87,7 @@ func TestRenamingOutOfAPolicyNeedsAGrantFromAnAdministrator(t *testing.T) {
 
 		for rule, policy := range map[string]fsm.Policy{
 			"immutable": {Immutable: pattern.NewTagList("v*")},
+			"keep-tags": {KeepTags: pattern.NewTagList("r*")},
 			"quota":     {Quota: 1 << 30},
 			"signers":   {Signers: []string{"release"}},
 			"undo":      {Undo: 1000},

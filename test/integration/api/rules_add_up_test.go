@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -49,6 +50,7 @@ func TestOnlyThoseWhoManageAPolicyMakeExceptions(t *testing.T) {
 		const all = "payments/**"
 		immutable := []string{"v*"}
 		exceptAPI := []string{"payments/api"}
+		exceptTwo := []string{"merger/**", "payments/tmp/**"}
 
 		for _, step := range []struct {
 			user   string
@@ -57,7 +59,7 @@ func TestOnlyThoseWhoManageAPolicyMakeExceptions(t *testing.T) {
 			text   string
 		}{
 			{"root", client.Policy{Pattern: "**", Except: exceptAPI}, 400, "has no rule to which an exception could apply"},
-			{"root", client.Policy{Pattern: "**", Immutable: immutable, Except: []string{"merger/**", "payments/tmp/**"}}, 200, ""},
+			{"root", client.Policy{Pattern: "**", Immutable: immutable, Except: exceptTwo}, 200, ""},
 			{"root", client.Policy{Pattern: "**", Except: []string{"v*"}}, 400, "to leave out tags"},
 			{"olga", client.Policy{Pattern: "**", Except: exceptAPI}, 403, "outside"},
 			{"olga", client.Policy{Pattern: all, Unset: []string{"except"}}, 403, "belongs to the administrators"},
@@ -83,6 +85,42 @@ func TestOnlyThoseWhoManageAPolicyMakeExceptions(t *testing.T) {
 			if got != want {
 				t.Errorf("%s shows the owner %q, want %q", path, got, want)
 			}
+		}
+	})
+}
+
+func TestChangeThatWouldWeakenAnotherPolicyIsRefused(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := withPaymentsTeam(t)
+		f.AddSigner("release")
+
+		releases := []string{"v*"}
+		gate := func(repositories, tags, age string) client.Policy {
+			return client.Policy{Pattern: repositories, ScannedTags: []string{tags}, FailOn: "high", MaxScanAge: age}
+		}
+
+		for _, step := range []struct {
+			policy  client.Policy
+			refusal string
+		}{
+			{gate("web/**", "v*", "30d"), ""},
+			{client.Policy{Pattern: "web/shop", MaxScanAge: "1d"}, ""},
+			{gate("web/shop", "prod", ""), "limits the gate of web/** to 1d"},
+			{gate("web/shop", "*", ""), ""},
+			{gate("web/blog", "prod", "1d"), ""},
+
+			{client.Policy{Pattern: "s/**", Signers: []string{"release"}}, ""},
+			{client.Policy{Pattern: "s/a/b/**", SignedTags: releases}, ""},
+			{client.Policy{Pattern: "s/**", Except: []string{"s/a/**"}}, "without a signer in s/a/b/**"},
+			{client.Policy{Pattern: "s/**", Except: []string{"s/a/b/c"}}, "without a signer in s/a/b/c"},
+			{client.Policy{Pattern: "s/a/b/**", Except: []string{"s/a/b/c"}}, ""},
+			{client.Policy{Pattern: "s/**", Except: []string{"s/a/b/c", "s/d"}}, ""},
+		} {
+			status := http.StatusConflict
+			if step.refusal == "" {
+				status = http.StatusOK
+			}
+			expectCall(f, "root", client.SetPolicy.Path, step.policy, status, step.refusal)
 		}
 	})
 }

@@ -41,8 +41,9 @@ func TestAllViewsAgreeOnPlatforms(t *testing.T) {
 		}
 
 		found := apitest.Decode[client.Found](f, f.Do("GET", "/api/v1/find?text=CVE-2026-1234", nil))
-		if found.Searched != (client.Searched{Images: 2, NotScanned: 2, Unknown: 2}) {
-			t.Errorf("the search covered %+v, want two images whose missing platform could still be pushed", found.Searched)
+		if found.Searched != (client.Searched{Images: 2, NotScanned: 2, Unknown: 2, Idle: 1}) {
+			t.Errorf("the search covered %+v, want two images whose missing platform could still be pushed, "+
+				"and not the untagged one in the other repository", found.Searched)
 		}
 
 		f.See(f.Nodes[0], "/-/find?text=openssl", 200, "", "Without a list of packages: 2.")
