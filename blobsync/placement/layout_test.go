@@ -187,6 +187,8 @@ func TestDurableNeedsEnoughReplicasAndZones(t *testing.T) {
 	mainSite[4].Votes, mainSite[4].NonVoter = false, true
 	mainSiteAndCache := slices.Clone(mainSite)
 	mainSiteAndCache[4].Capacity = 0
+	idleCache := inZones("aaabc")
+	idleCache[4].Capacity, idleCache[4].Votes = 0, false
 
 	for name, c := range map[string]struct {
 		nodes  []model.Node
@@ -210,6 +212,7 @@ func TestDurableNeedsEnoughReplicasAndZones(t *testing.T) {
 		"moved, with a witness":      {movedWitness, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, false},
 		"three zones, one votes":     {mainSite, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, false},
 		"two zones and a cache":      {mainSiteAndCache, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, true},
+		"a cache without a vote":     {idleCache, Settings{Replicas: 3}, []model.NodeID{"a0", "a1"}, true},
 		"absent nodes count":         {away, Settings{}, []model.NodeID{"a0", "b1"}, false},
 	} {
 		if got := New(c.nodes, c.s).Durable(c.copies); got != c.want {

@@ -147,6 +147,12 @@ func TestLimitingZoneNamesTheZoneWithTooLittleCapacity(t *testing.T) {
 	}
 }
 
+func TestFirstOfTwoEqualZonesIsTheLimitingOne(t *testing.T) {
+	if got := New(inZones("aaaabc"), Settings{Replicas: 3}).LimitingZone(); got != "b" {
+		t.Errorf("LimitingZone with one node in each of the zones b and c = %q, want b", got)
+	}
+}
+
 // Pushes tolerate no failure in this layout. If node b1 fails, Raft still has a majority, but both remaining replicas
 // would be in zone a.
 func TestPushesNeedASecondZone(t *testing.T) {
