@@ -19,17 +19,17 @@ func prepareInherited(repo Repository, policy fsm.Policy) inheritedRules {
 	return inherited
 }
 
-// reasonToSpare says why one of the rules spares a tag. It returns "" if none does.
-func (rules inheritedRules) reasonToSpare(tag Tag) string {
+// decide keeps a tag if one of the rules spares it. Otherwise it returns the zero value.
+func (rules inheritedRules) decide(tag Tag) Decision {
 	const origin = " in a broader policy"
 
 	for _, rule := range rules {
 		if keeps, why := rule.keepsByName(tag); keeps && rule.Tags.Match(string(tag.Tag)) {
-			return why + origin + rule.scope
+			return keep(why + origin + rule.scope)
 		}
 		if other := rule.keptFor[tag.Digest]; other != "" && rule.selectedImages[tag.Digest] {
-			return "the same image as " + string(other) + ", which is kept" + origin
+			return keep("the same image as " + string(other) + ", which is kept" + origin)
 		}
 	}
-	return ""
+	return Decision{}
 }

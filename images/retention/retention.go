@@ -52,7 +52,7 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 	// The rules count the images that they see, so they must see the newest first.
 	for _, i := range newestFirst(repo.Tags) {
 		tag := repo.Tags[i]
-		reasonToSpare := inherited.reasonToSpare(tag)
+		byInherited := inherited.decide(tag)
 
 		switch {
 		case !policy.HasRetention():
@@ -64,8 +64,8 @@ func Decide(repo Repository, policy fsm.Policy) []Decision {
 		case policy.IsImmutable(tag.Tag):
 			// Otherwise, anyone could free such a tag for reuse by pushing enough newer images.
 			decisions[i] = keep("immutable")
-		case reasonToSpare != "":
-			decisions[i] = keep(reasonToSpare)
+		case byInherited.Keep:
+			decisions[i] = byInherited
 		case tag.isJustRestored(policy):
 			decisions[i] = Decision{Keep: true, Unselected: true, Reason: "restored or rolled back within the undo period"}
 		default:
@@ -110,7 +110,7 @@ func newestFirst(tags []Tag) []int {
 }
 
 func prepareRules(repo Repository, policy fsm.Policy, inherited inheritedRules) []*ruleEvaluator {
-	isProtected := func(tag Tag) bool { return policy.IsImmutable(tag.Tag) || inherited.reasonToSpare(tag) != "" }
+	isProtected := func(tag Tag) bool { return policy.IsImmutable(tag.Tag) || inherited.decide(tag).Keep }
 	keepsVersions := func(rule fsm.RetentionRule) bool { return rule.KeepVersions > 0 }
 
 	var versions map[inspect.Category][]versionedTag
