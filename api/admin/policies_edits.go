@@ -163,7 +163,9 @@ func (ps policies) testPolicyEdits(
 			return nil, err
 		}
 
-		effect.Results, effect.Unsigned, effect.Inversions = nil, nil, nil
+		effect.Results = nil
+		effect.Unsigned = nil
+		effect.Inversions = nil
 		effect.Idle = convertAll(idle[i], clientIdleRule)
 		previews[i].Effect = effect
 	}
