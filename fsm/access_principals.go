@@ -82,6 +82,8 @@ type Access struct {
 	OwnerLimits []byte
 	// delegated holds the keys of the grants that owners made.
 	delegated map[string]bool
+	// logouts and standings map the names of accounts to their KindLogouts and KindStanding documents.
+	logouts, standings map[string]string
 }
 
 // HasRules reports whether any user, robot, grant, identity provider or trust rule exists.
@@ -266,6 +268,8 @@ func (cmd DeletePrincipal) apply(c *change) (Result, error) {
 	c.del(tableDocuments, key(KindRobotLogin, account.Login))
 	c.del(tableDocuments, key(KindRobotUse, cmd.Name))
 	c.del(tableDocuments, key(KindLoginGroups, cmd.Name)) // No such document exists before level 3.
+	c.del(tableDocuments, key(KindLogouts, cmd.Name))     // These don't exist before level 6.
+	c.forgetRenewal(cmd.Name)
 	c.recordRemoval(cmd.Name)
 
 	for _, rest := range keysBelow[string](c.tx, tableGrants, prefix(cmd.Name), math.MaxInt) {
@@ -348,7 +352,7 @@ func (s *State) Access() (Access, error) {
 			Mode:    string(tx.Bucket(tableSettings).Get([]byte(SettingAccess))),
 		}
 
-		var errs [9]error
+		var errs [11]error
 		access.Principals, errs[0] = recordsOf[Principal](tx, tablePrincipals, nil)
 		access.Grants, errs[1] = recordsOf[Grant](tx, tableGrants, nil)
 		access.Providers, errs[2] = recordsOf[Document](tx, tableDocuments, prefix(KindProvider))
@@ -357,7 +361,9 @@ func (s *State) Access() (Access, error) {
 		access.Removed, errs[5] = recordsOf[Document](tx, tableDocuments, prefix(KindRemoved))
 		access.LoginGroups, errs[6] = bodiesOf(tx, KindLoginGroups)
 		access.RobotNamespaces, errs[7] = bodiesOf(tx, KindRobotNamespace)
-		errs[8] = access.readNamespaces(tx)
+		access.logouts, errs[8] = bodiesOf(tx, KindLogouts)
+		access.standings, errs[9] = bodiesOf(tx, KindStanding)
+		errs[10] = access.readNamespaces(tx)
 
 		return access, errors.Join(errs[:]...)
 	})

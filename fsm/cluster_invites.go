@@ -61,7 +61,7 @@ func (c *change) mayInvite(inviter model.Inviter) bool {
 
 	var account Principal
 	found := c.getRecord(tablePrincipals, []byte(inviter.Name), &account)
-	if !found || account.Generation != inviter.Generation {
+	if !found || account.Generation != inviter.Generation || c.standingOf(inviter.Name) == StandingSuspended {
 		return false
 	}
 

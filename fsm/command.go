@@ -111,6 +111,8 @@ var commandTable = []commandRow{
 	120: {RecordLoginGroups{}, 3, ungated, ordinary},
 	121: {EditProvider{}, 4, ungated, Revokes},
 	122: {LogOutUser{}, 4, ungated, Revokes},
+	123: {EndSession{}, 6, ungated, Revokes},
+	124: {RecordRenewal{}, 6, ungated, routine},
 	125: {EditScanPolicy{}, 3, ungated, ordinary},
 	126: {PutAllowlistEntry{}, 3, ungated, ordinary},
 	130: {ChangeBucket{}, 3, ungated, WaitsForAllNodes},

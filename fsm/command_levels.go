@@ -60,7 +60,8 @@ var levelTable = [Level + 1]struct{ migrate func(*change) }{
 	//   - An untagged image stays for as long as the rule says, and an attachment for as long as its subject.
 	levelUntagged: {migrate: (*change).recordUntaggedImages},
 
-	// Version 1.0.0-rc.2 marks the nodes that need a lease to answer clients, and adds the exceptions of policies:
+	// Version 1.0.0-rc.2 marks the nodes that need a lease to answer clients, and adds the exceptions of policies,
+	// logouts, and the renewals of OpenID logins:
 	//   - Immutable tags, signers, signed tags, gates and keep-tags add up, whatever the patterns of their policies.
 	//   - A tag's history marks only restores and rollbacks as returns, and records their hour.
 	//   - A restored repository records when that happened, and pushing the same image again keeps a tag's mark.

@@ -106,6 +106,8 @@ func exampleCommands() []Command {
 		ConfirmObject{Key: "k", Began: 1},
 		EditProvider{Name: "p", Body: []byte("{}"), Expected: 3, OnlyGroups: []string{"dev"}},
 		LogOutUser{Name: "alice"},
+		EndSession{Account: "alice", Session: 7},
+		RecordRenewal{User: "alice", Standing: StandingRenewed, Body: []byte("{}"), Expected: 3},
 		EditPolicies{
 			Edits: []EditScanPolicy{{
 				Edit: EditPolicy{Put: PutPolicy{Policy: Policy{Pattern: "a/**", Except: []string{"a/b"}}}},

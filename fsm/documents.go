@@ -38,7 +38,13 @@ const (
 	KindLimits = "limits"
 	// KindLoginGroups holds what RecordLoginGroups has stored. The document is named after the user.
 	KindLoginGroups = "login-groups"
+	// KindLogouts holds what EndSession has stored. The document is named after the account.
+	KindLogouts = "logouts"
+	// KindStanding holds a user's Standing. The document is named after the user.
+	KindStanding = "standing"
 
+	// KindRenewal holds a user's refresh token, and when to use it next. Store it with RecordRenewal.
+	KindRenewal = "renewal"
 	// KindACME holds the ACME client's account, certificates and challenges.
 	KindACME = "acme"
 	// KindUpstream configures a registry to mirror. Changing an upstream also changes the version of the access rules.

@@ -440,6 +440,13 @@ func (h *fullHistory) changeUser() {
 			LogOutUser{Name: name},
 		)
 	}
+	if h.level >= 6 {
+		renewal := h.send(RecordRenewal{User: name, Standing: StandingRenewed, Body: []byte("{}")})
+		h.sendSome(
+			EndSession{Account: name, Session: one[uint64](h.history, 1, 2)},
+			RecordRenewal{User: name, Standing: one(h.history, "", StandingSuspended), Expected: renewal},
+		)
+	}
 
 	token.ID = h.pickWord("id", "other")
 	token.ReadOnly = true

@@ -56,7 +56,10 @@ var documentClasses = map[string]documentClass{
 	fsm.KindRobotUse: {}, // No decision depends on when a robot was last used.
 	fsm.KindRotation: {}, // addClusterSecrets asks the nodes which secrets they really accept.
 
-	fsm.KindLoginGroups:    {}, // The record only takes groups away from sessions.
+	fsm.KindLoginGroups:    {}, // The provider's next answer replaces the record.
+	fsm.KindLogouts:        {}, // The record only ends sessions.
+	fsm.KindStanding:       {}, // The record admits nobody without a session or a personal token.
+	fsm.KindRenewal:        {}, // Replacing the provider's client makes the refresh tokens useless.
 	fsm.KindRobotLogin:     {}, // addAccess shows the login with the robot.
 	fsm.KindRobotNamespace: {}, // addAccess shows the namespace with the robot.
 	fsm.KindDelegated:      {}, // addAccess shows the marker with the grant.

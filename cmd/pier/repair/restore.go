@@ -63,8 +63,8 @@ func Restore(dir, blobDir string, write func(statePath string, blobPath func(dig
 	}
 
 	_, err = changeState(dir, fsm.Config{Path: tempPath}, func(dir string, state *fsm.Machine) error {
-		// Webhooks are paused so that a test restore doesn't trigger real deployments.
-		return errors.Join(state.PauseWebhooks(), cluster.Recover(dir, state))
+		// A test restore must neither trigger real deployments, nor use up the refresh tokens of the original cluster.
+		return errors.Join(state.PauseWebhooks(), state.ForgetRefreshTokens(), cluster.Recover(dir, state))
 	})
 	if err != nil {
 		return err
