@@ -52,12 +52,14 @@ func (a *API) scrape(w http.ResponseWriter, r *http.Request) error {
 }
 
 // Run does the API's background work until ctx is canceled: it records the disk usage for the web UI, refreshes the
-// cluster status for the metrics, and runs the checks of `pier doctor`. It returns nil once its goroutines have ended.
+// cluster status for the metrics, renews OpenID logins, and runs the checks of `pier doctor`. It returns nil once its
+// goroutines have ended.
 func (a *API) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 
 	workers.Go(func() { _ = a.access.RobotUses.Run(ctx) })
+	workers.Go(func() { _ = a.access.Renewals.Run(ctx) })
 	workers.Go(func() { a.metrics.status.run(ctx) })
 	workers.Go(func() { a.recordHistory(ctx) })
 	a.refreshFindings(ctx)
@@ -68,6 +70,10 @@ func (a *API) Run(ctx context.Context) error {
 // ReportRobotUses replicates the uses of robots that Run hasn't reported yet. Call it before the node stops. It returns
 // the errors of propose.Log.Propose.
 func (a *API) ReportRobotUses(ctx context.Context) error { return a.access.RobotUses.Report(ctx) }
+
+// FinishRenewals waits until the running renewals of OpenID logins have stored their tokens, or until ctx ends, and lets
+// no other begin. Call it before the node stops.
+func (a *API) FinishRenewals(ctx context.Context) { a.access.Renewals.Finish(ctx) }
 
 // recordHistory measures the disk usage regularly until ctx is canceled. It saves the history once per history.Step,
 // and when the node stops.

@@ -190,6 +190,11 @@ func (e explainer) explainToAdmin(
 		return explanation, nil
 	}
 
+	if err := perms.CheckSuspension(subject); err != nil {
+		reason := subject.Name + " is suspended until the provider " + subject.Provider + " confirms the user again"
+		return client.Explanation{Reason: reason}, nil
+	}
+
 	explanation := explainDecision(perms, subject, q.right, q.repo)
 	if !explanation.Allowed {
 		all := accounts.ManagedGrants(s, q.snapshot.Stored)

@@ -42,7 +42,7 @@ func (gs grants) listAccess(_ context.Context, s *httpguard.Session, _ client.No
 
 	for _, principal := range stored.Principals {
 		if namespace := accounts.NamespaceOfAccount(stored, principal.Name); s.Owns(namespace) {
-			described := gs.describePrincipal(principal)
+			described := gs.describePrincipal(stored, principal)
 			described.Namespace = string(namespace)
 			described.LastUsed = lastUses[principal.Name]
 			list.Principals = append(list.Principals, described)
@@ -65,7 +65,7 @@ func (gs grants) listAccess(_ context.Context, s *httpguard.Session, _ client.No
 }
 
 // describePrincipal converts a user or robot to its API representation, which omits all password and secret hashes.
-func (gs grants) describePrincipal(p fsm.Principal) client.Principal {
+func (gs grants) describePrincipal(stored fsm.Access, p fsm.Principal) client.Principal {
 	now := gs.access.Now()
 	expires := fsm.FromMillis(p.Expires)
 
@@ -79,7 +79,10 @@ func (gs grants) describePrincipal(p fsm.Principal) client.Principal {
 		Provider: p.Provider,
 		Bound:    p.ExternalID != "",
 		State:    expiryState(expires, now),
-		Tokens:   tokensOf(p, now),
+		Tokens:   tokensOf(stored, p, now),
+	}
+	if stored.Standing(p.Name) == fsm.StandingSuspended {
+		principal.State = client.StateSuspended
 	}
 	if p.Disabled {
 		principal.State = client.StateDisabled

@@ -6,6 +6,7 @@ import (
 	"pier/api/access/accounts"
 	"pier/api/access/httpguard"
 	"pier/api/client"
+	"pier/images/propose"
 )
 
 // ownAccount lets users change their own password and their personal tokens.
@@ -15,6 +16,7 @@ func (a ownAccount) routes() []route {
 	return []route{
 		callRoute(client.GetAccount, asUser(latest(a.getAccount))),
 		callRoute(client.ChangePassword, asUser(action(a.accounts.ChangePassword))),
+		callRoute(client.LogOut, a.logOut),
 		callRoute(client.AddToken, asUser(a.addToken)),
 		callRoute(client.RevokeToken, asUser(action(accounts.RevokeOwnToken))),
 		callRoute(client.RevokeUserToken, action(accounts.RevokeToken)),
@@ -52,11 +54,21 @@ func (a ownAccount) getAccount(_ context.Context, s *httpguard.Session, _ client
 		Groups:       append([]string{}, caller.Groups...),
 		Grants:       grantsTo(caller, snapshot),
 		Tokens:       []client.PersonalToken{},
-		MaxTokenDays: int(snapshot.Permissions.LongestToken(caller) / accounts.Day),
+		MaxTokenDays: int(a.accounts.LongestToken(snapshot, caller) / accounts.Day),
 	}
 
 	if user, found := accounts.FindPrincipal(stored, caller.Name); found {
-		account.Tokens = tokensOf(user, a.access.Now())
+		account.Tokens = tokensOf(stored, user, a.access.Now())
 	}
 	return account, nil
+}
+
+func (a ownAccount) logOut(ctx context.Context, s *httpguard.Session, in client.LogoutRequest) (client.None, error) {
+	if err := a.access.LogOut(ctx, s.Request, in.Token); err != nil {
+		return client.None{}, err
+	}
+
+	// The call may repeat one that was interrupted while it waited for the other nodes.
+	propose.NoteRevocation(ctx)
+	return client.None{}, nil
 }

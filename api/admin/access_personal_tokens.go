@@ -10,9 +10,13 @@ import (
 	"pier/fsm"
 )
 
-func tokensOf(user fsm.Principal, now time.Time) []client.PersonalToken {
+func tokensOf(stored fsm.Access, user fsm.Principal, now time.Time) []client.PersonalToken {
 	return convertAll(user.Tokens, func(token fsm.PersonalToken) client.PersonalToken {
-		return describeToken(user.Name, token, now)
+		described := describeToken(user.Name, token, now)
+		if stored.Standing(user.Name) == fsm.StandingSuspended && described.State != client.StateExpired {
+			described.State = client.StateSuspended
+		}
+		return described
 	})
 }
 

@@ -212,6 +212,7 @@ func (d Doctor) findings(
 
 	ofCluster := slices.Concat(
 		d.checkExpiry(),
+		d.checkRenewals(),
 		d.checkNamespaces(),
 		d.checkBackup(),
 		scans,

@@ -59,6 +59,19 @@ func (rs revocations) await(ctx context.Context, info *request.Info) error {
 	return err
 }
 
+// LogOutFromPage ends the session of a visitor of the web UI, and returns once that holds on every node. It returns the
+// errors of httpguard.Control.LogOutBrowser.
+func (a *Admin) LogOutFromPage(w http.ResponseWriter, r *http.Request) error {
+	hadSession, err := a.access.LogOutBrowser(w, r)
+	if err != nil || !hadSession {
+		return err
+	}
+
+	info := request.Of(w)
+	info.Object.Action = client.Prefix + client.LogOut.Path
+	return a.revocations.await(r.Context(), info)
+}
+
 // AwaitRevocations waits until all acknowledged changes hold on every node, and returns a warning about each node that
 // may be an exception. It fails only if ctx is canceled.
 func (c RaftCluster) AwaitRevocations(ctx context.Context) ([]string, error) {

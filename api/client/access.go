@@ -32,7 +32,8 @@ type Principal struct {
 	Groups []string `json:"groups"`
 	// Disabled is true if an administrator has blocked the account from logging in.
 	Disabled bool `json:"disabled"`
-	// State is `active`, `expiring` (within two weeks), `expired` or `disabled`.
+	// State is `active`, `expiring` (within two weeks), `expired`, `disabled`, or `suspended` while the user's OpenID
+	// provider doesn't confirm the user.
 	State string `json:"state"`
 	// Bound is true once the user has logged in through the identity provider. From then on, no other account at that
 	// provider can use the name.
@@ -53,6 +54,8 @@ const (
 	StateExpiring = "expiring"
 	StateExpired  = "expired"
 	StateDisabled = "disabled"
+	// StateSuspended applies while a user's OpenID provider doesn't confirm the user.
+	StateSuspended = "suspended"
 )
 
 // Secret identifies one of a robot's secrets without revealing it.

@@ -17,7 +17,8 @@ type Account struct {
 	Grants []Grant `json:"grants"`
 	// Tokens lists the user's personal tokens.
 	Tokens []PersonalToken `json:"tokens"`
-	// MaxTokenDays is the longest lifetime that the user can give a new personal token, in days.
+	// MaxTokenDays is the longest lifetime that the user can give a new personal token, in days. It is 0 if a token
+	// can last only 12 hours, because the user's OpenID provider has given Pier no refresh token.
 	MaxTokenDays int `json:"max_token_days"`
 }
 
@@ -29,7 +30,7 @@ type PersonalToken struct {
 	Name string `json:"name"`
 	// ReadOnly is true if the token can pull, but can't push or delete.
 	ReadOnly bool `json:"read_only"`
-	// State is `active`, `expiring` (within two weeks) or `expired`.
+	// State is `active`, `expiring` (within two weeks), `expired`, or `suspended` with its owner.
 	State string `json:"state"`
 	// Expires is when the token stops working.
 	Expires time.Time `json:"expires"`
@@ -73,12 +74,22 @@ type PasswordChange struct {
 	New string `json:"new"`
 }
 
+// LogoutRequest identifies the session to end.
+type LogoutRequest struct {
+	// Token is the refresh token that the login has returned.
+	Token string `json:"token"`
+}
+
 var (
 	// GetAccount returns the caller's name, groups, grants and personal tokens.
 	GetAccount = Call[None, Account]{Path: "/account", Right: OwnAccount, Read: true}
 
 	// ChangePassword changes the caller's password, and revokes the caller's sessions and personal tokens.
 	ChangePassword = Call[PasswordChange, None]{Path: "/account/password", Right: OwnAccount}
+
+	// LogOut ends the session of a refresh token on all nodes, including the access tokens that were issued for it. The
+	// user's other sessions and personal tokens stay valid. The token is the only credential that the call needs.
+	LogOut = Call[LogoutRequest, None]{Path: "/logout", Right: Public, Audit: AuditLocally}
 
 	// AddToken creates a personal token for the caller, and returns its secret.
 	AddToken = Call[TokenRequest, PersonalToken]{

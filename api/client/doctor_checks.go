@@ -70,6 +70,7 @@ const (
 	PatternCheck      CheckName = "pattern"
 	PolicyCheck       CheckName = "policy"
 	QuotaCheck        CheckName = "quota"
+	RenewalsCheck     CheckName = "renewals"
 	SignersCheck      CheckName = "signers"
 	WebhookCheck      CheckName = "webhook"
 )

@@ -14,10 +14,7 @@ func (p *UI) routeLogin() {
 	p.mux.Handle("GET /-/login/provider", request.Handle(p.sendToProvider))
 	p.mux.Handle("GET "+httpguard.LoginCallback, request.Handle(p.logInFromProvider))
 	p.mux.Handle("POST /-/login", p.form(p.access.LogIn))
-	p.mux.Handle("POST /-/logout", p.form(func(w http.ResponseWriter, r *http.Request) error {
-		p.access.LogOut(w, r)
-		return nil
-	}))
+	p.mux.Handle("POST /-/logout", p.form(p.admin.LogOutFromPage))
 }
 
 // getLogin shows the login form, or redirects to the home page if access control is off.

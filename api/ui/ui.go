@@ -345,7 +345,7 @@ func (p *UI) fail(w http.ResponseWriter, r *http.Request, s *httpguard.Session, 
 	if status == http.StatusUnauthorized {
 		if info.Login {
 			// The browser's session is no longer valid, so delete its cookie.
-			p.access.LogOut(w, r)
+			p.access.DeleteCookie(w, r)
 		}
 		return p.showLogin(w, r, status, "")
 	}

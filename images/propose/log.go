@@ -74,6 +74,9 @@ func NewGuardedLog(log Log) (*GuardedLog, ContentFunc) {
 // Leaderless calls Log.Leaderless.
 func (g *GuardedLog) Leaderless() time.Duration { return g.log.Leaderless() }
 
+// Leading calls Log.Leading.
+func (g *GuardedLog) Leading() bool { return g.log.Leading() }
+
 // AwaitLease calls Log.AwaitLease.
 func (g *GuardedLog) AwaitLease(ctx context.Context) error { return g.log.AwaitLease(ctx) }
 

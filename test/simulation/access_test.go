@@ -21,7 +21,8 @@ type guest struct {
 	mayPull     bool
 	inDoubt     bool // a change of the permission has failed, and none has succeeded since
 
-	purgeable image // an image for revokeUnseenBy to purge
+	purgeable image        // an image for revokeUnseenBy to purge
+	session   client.Login // a session of root for revokeUnseenBy to end
 }
 
 // addAccounts turns access control on, and logs the clients in.
@@ -86,6 +87,8 @@ func (s *simulation) revokeUnseenBy(x, via *node) {
 		s.checkRevoked(x)
 	}
 
+	s.logOutUnseenBy(x, via)
+
 	if !exists(s.guest.purgeable) {
 		return
 	}
@@ -97,6 +100,25 @@ func (s *simulation) revokeUnseenBy(x, via *node) {
 	}
 	if _, err := get(x.registry, digestPath(img)); err == nil {
 		s.failf("%s served %s after its purge had returned, want a refusal", x, img.Digest)
+	}
+}
+
+// logOutUnseenBy is the part of revokeUnseenBy that ends a session. Logouts begin with the finalization.
+func (s *simulation) logOutUnseenBy(x, via *node) {
+	token := s.guest.session.Token
+	s.guest.session = client.Login{}
+	if token == "" || !s.addsUp() {
+		return
+	}
+
+	_, err := query(via, client.LogOut, client.LogoutRequest{Token: token})
+	s.notef("logout via %s: %s", via, outcome(err))
+	if err != nil {
+		return
+	}
+
+	if _, err := get(x.registry.As(ociclient.Basic("root", token)), "/v2/"); err == nil {
+		s.failf("%s accepted a session after its logout had returned, want a refusal", x)
 	}
 }
 
@@ -113,6 +135,12 @@ func (s *simulation) prepareRevocations(x *node) {
 	s.must("push an image by digest", x.patient.Push(img))
 	s.must("pull an image by digest", x.patient.PullDigests(img))
 	s.guest.purgeable = img
+
+	api := client.New(client.Options{Server: x.URL(), Dial: s.cluster.DialContext})
+	s.must("log in", s.cluster.Patiently(func() (err error) {
+		s.guest.session, err = api.LogIn(s.t.Context(), "root", "root's password")
+		return err
+	}))
 }
 
 // checkRevoked checks that no node serves the guest after its permission was revoked, whatever faults there are. It

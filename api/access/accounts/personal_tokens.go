@@ -19,6 +19,10 @@ const (
 	Day = 24 * time.Hour
 	// defaultTokenLifetime applies to personal tokens that are requested without a lifetime.
 	defaultTokenLifetime = 90 * Day
+
+	// shortTokensReason is for the users whose tokens can't outlast a session.
+	shortTokensReason = "your tokens last at most 12 hours, because Pier has no refresh token with which to ask your " +
+		"provider about you; log in again, or ask an administrator to allow the scope offline_access"
 )
 
 // AddToken creates a personal token for the caller, and returns it with its secret, of which only a hash is stored.
@@ -30,7 +34,8 @@ func (a *Accounts) AddToken(ctx context.Context, s Session, in client.TokenReque
 	}
 
 	caller := s.Caller()
-	expires, expiryErr := tokenExpiry(in.TTL, a.now(), snapshot.Permissions.LongestToken(caller))
+	limit := a.LongestToken(snapshot, caller)
+	expires, expiryErr := tokenExpiry(in.TTL, a.now(), limit)
 	if err := errors.Join(model.Blame("name", auth.CheckName(in.Name)), expiryErr); err != nil {
 		return fsm.PersonalToken{}, "", invalid(err)
 	}
@@ -58,7 +63,15 @@ func (a *Accounts) AddToken(ctx context.Context, s Session, in client.TokenReque
 		return fsm.PersonalToken{}, "", err
 	}
 
+	if limit == auth.OpenIDSessionTTL {
+		s.Warn(shortTokensReason)
+	}
 	return token, plaintext, nil
+}
+
+// LongestToken returns the longest lifetime that the caller may choose for a personal token.
+func (a *Accounts) LongestToken(snapshot *Snapshot, caller auth.Caller) time.Duration {
+	return snapshot.Permissions.LongestToken(caller, !a.state.AwaitsFinalization(fsm.RecordRenewal{}))
 }
 
 // tokenExpiry returns when a new token expires. limit is the longest lifetime that its owner may choose.
@@ -72,11 +85,15 @@ func tokenExpiry(ttl string, now time.Time, limit time.Duration) (time.Time, err
 		return time.Time{}, err
 	}
 
-	if expires.IsZero() || expires.Sub(now) > limit {
+	switch {
+	case !expires.IsZero() && expires.Sub(now) <= limit:
+		return expires, nil
+	case limit == auth.OpenIDSessionTTL:
+		return time.Time{}, model.Blame("ttl", errors.New(shortTokensReason))
+	default:
 		return time.Time{}, model.Blamef("ttl", fmt.Errorf("expires %q: your tokens last at most %dd", ttl, limit/Day),
 			"your tokens last at most %d days", limit/Day)
 	}
-	return expires, nil
 }
 
 // RevokeOwnToken revokes one of the caller's personal tokens.

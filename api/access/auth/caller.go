@@ -39,6 +39,12 @@ type Principal struct {
 	Disabled   bool
 	// LoginGroups holds the groups that the provider reported at the latest login. It is nil if no login is recorded.
 	LoginGroups []string
+	// Renewed is true if the user's OpenID provider is asked regularly, which keeps LoginGroups current.
+	Renewed bool
+	// Suspended is true while the user's OpenID provider doesn't confirm the user.
+	Suspended bool
+	// Ended says which sessions the account has logged out of.
+	Ended EndedSessions
 	// Expires is when a robot account expires. The zero time means never.
 	Expires time.Time
 	// Generation is the account's version number. It increases with every change to the account that revokes previously
@@ -77,6 +83,9 @@ type Caller struct {
 	// was renamed after the first login, or because a namespace's robot had the name first.
 	ExternalName string `json:"xname,omitempty"`
 
+	// Session identifies the login that has yielded a refresh token or a session cookie, and is passed on to the access
+	// tokens that are issued for it. It is 0 for all other credentials. See NewSession.
+	Session uint64 `json:"session,omitempty"`
 	// PersonalToken is the ID of the personal token that the user logged in with, if any.
 	PersonalToken string `json:"pat,omitempty"`
 	// ReadOnly is true if the personal token only allows pulls.
@@ -120,6 +129,7 @@ func (c Caller) OwnsAccount() bool {
 func (c Caller) withLimitsOf(login Caller) Caller {
 	c.Scope = login.Scope
 	c.Until = login.Until
+	c.Session = login.Session
 	c.SessionStart = login.SessionStart
 	c.Certificate = login.Certificate
 	c.PersonalToken = login.PersonalToken

@@ -100,7 +100,7 @@ func (a *Authenticator) LoginWithToken(
 // ProviderGroups returns the caller's groups that only an OpenID provider knows about. These groups must be stored with
 // the caller's personal tokens. Groups from Pier and from LDAP are instead looked up whenever a token is used.
 func (p *Permissions) ProviderGroups(caller Caller) []string {
-	if caller.Provider == "" || p.providers[caller.Provider].Passwords {
+	if !p.IsOpenIDUser(caller) {
 		return nil
 	}
 
@@ -115,19 +115,22 @@ func (p *Permissions) ProviderGroups(caller Caller) []string {
 const (
 	// maxPersonalTokenTTL is the longest lifetime of a personal token.
 	maxPersonalTokenTTL = 365 * 24 * time.Hour
-	// maxOpenIDPersonalTokenTTL is a shorter maximum for OpenID users, because Pier can't ask their provider
-	// whether they still exist.
+	// maxOpenIDPersonalTokenTTL is a shorter maximum for OpenID users, because some providers renew a login without
+	// asking the directory behind them.
 	maxOpenIDPersonalTokenTTL = 30 * 24 * time.Hour
 )
 
-// LongestToken returns the longest lifetime that the caller may choose for a personal token.
-func (p *Permissions) LongestToken(caller Caller) time.Duration {
-	isOpenIDUser := caller.Provider != "" && !p.providers[caller.Provider].Passwords
-	if isOpenIDUser {
+// LongestToken returns the longest lifetime that the caller may choose for a personal token. renews says whether the
+// cluster renews OpenID logins yet. If it does, but can't renew the caller's, a token lasts as long as a session.
+func (p *Permissions) LongestToken(caller Caller, renews bool) time.Duration {
+	switch {
+	case !p.IsOpenIDUser(caller):
+		return maxPersonalTokenTTL
+	case renews && !p.principals[caller.Name].Renewed:
+		return OpenIDSessionTTL
+	default:
 		return maxOpenIDPersonalTokenTTL
 	}
-
-	return maxPersonalTokenTTL
 }
 
 // OwnerOf returns the name of the account that a robot secret or personal token belongs to, or "" if there is no such

@@ -53,7 +53,6 @@ func TestPersonalTokensHaveOnlyEverydayPermissions(t *testing.T) {
 	}
 }
 
-// Pier can't ask an OpenID provider about a user, so that user's tokens are short-lived, and store the groups.
 func TestTokensOfOpenIDUsersAreShortAndCarryTheirGroups(t *testing.T) {
 	const day = 24 * time.Hour
 	perms := NewPermissions(true, []Principal{{Name: "alice", Groups: []string{"local"}}}, nil,
@@ -66,7 +65,7 @@ func TestTokensOfOpenIDUsersAreShortAndCarryTheirGroups(t *testing.T) {
 	}{{"", 365 * day, nil}, {"corp", 365 * day, nil}, {"openid", 30 * day, []string{"remote"}}} {
 		caller := Caller{Kind: KindUser, Name: "alice", Provider: test.provider, Groups: []string{"local", "remote"}}
 
-		longest, groups := perms.LongestToken(caller), perms.ProviderGroups(caller)
+		longest, groups := perms.LongestToken(caller, false), perms.ProviderGroups(caller)
 		if longest != test.longest || !slices.Equal(groups, test.groups) {
 			t.Errorf("a token with the provider %q lasts %v and stores %v, want %v and %v",
 				test.provider, longest, groups, test.longest, test.groups)

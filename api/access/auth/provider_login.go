@@ -139,17 +139,19 @@ func (a *Authenticator) countRequest(key string) error {
 }
 
 // Revalidate checks that the owner of a refresh token or personal token may still log in, and returns the up-to-date
-// caller. An LDAP user must still exist in the directory. An OpenID provider can't be asked without the user's browser,
-// so an OpenID login stays valid until caller.Until.
+// caller. An LDAP user must still exist in the directory. An OpenID provider is asked in the background instead.
 //
-// Revalidate returns ErrWrongLogin if the user has been removed or changed, a *TooManyLoginsError if too many checks
-// are queued, and ErrNoAnswer if the directory doesn't respond.
+// Revalidate returns ErrWrongLogin if the user has been removed or changed, a *SuspendedError, a *TooManyLoginsError if
+// too many checks are queued, and ErrNoAnswer if the directory doesn't respond.
 func (a *Authenticator) Revalidate(
 	ctx context.Context, perms *Permissions, caller Caller, source string,
 ) (Caller, error) {
-	current, ok := perms.Renew(caller, a.now())
+	current, ok := perms.renewEvenIfSuspended(caller, a.now())
 	if !ok {
 		return Caller{}, ErrWrongLogin
+	}
+	if err := perms.CheckSuspension(current); err != nil {
+		return Caller{}, err
 	}
 
 	isLDAPUser := perms.providers[current.Provider].Passwords

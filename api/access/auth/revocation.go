@@ -7,9 +7,23 @@ import (
 
 // Renew checks a caller from a token or an earlier login against the current permissions, and returns the up-to-date
 // caller. It returns false if the login has since been revoked, because the account or its identity provider was
-// removed, disabled or changed, or the personal token was deleted. The caller loses any group that its provider has
-// stopped reporting.
+// removed, disabled or changed, the personal token was deleted, or the session has ended. It also returns false while
+// the user is suspended. The caller's groups follow what its provider reports.
 func (p *Permissions) Renew(caller Caller, now time.Time) (Caller, bool) {
+	current, ok := p.renewEvenIfSuspended(caller, now)
+	if !ok || p.CheckSuspension(current) != nil {
+		return Caller{}, false
+	}
+	return current, true
+}
+
+// IsRevoked reports whether Renew refuses a caller for good, and not just during a suspension.
+func (p *Permissions) IsRevoked(caller Caller, now time.Time) bool {
+	_, ok := p.renewEvenIfSuspended(caller, now)
+	return !ok
+}
+
+func (p *Permissions) renewEvenIfSuspended(caller Caller, now time.Time) (Caller, bool) {
 	if caller.Kind == KindAnonymous {
 		return caller, true
 	}
@@ -21,7 +35,7 @@ func (p *Permissions) Renew(caller Caller, now time.Time) (Caller, bool) {
 		rule := Provider{Name: caller.Provider, Robot: caller.Name, Generation: caller.ProviderGeneration}
 		current, ok = p.WorkloadCaller(rule, caller.Until, now)
 	case caller.Provider != "":
-		caller.Groups = p.principals[caller.Name].stillReported(caller.Groups)
+		caller.Groups = p.principals[caller.Name].reportedGroups(caller)
 		current, ok = p.FromProvider(caller, now)
 	default:
 		current, ok = p.Active(caller.Name, now)
@@ -33,6 +47,9 @@ func (p *Permissions) Renew(caller Caller, now time.Time) (Caller, bool) {
 	}
 
 	principal := p.principals[caller.Name]
+	if principal.Ended.Includes(caller.Session) {
+		return Caller{}, false
+	}
 	if caller.PersonalToken != "" {
 		if _, exists := principal.tokenOf(caller); !exists {
 			return Caller{}, false
@@ -47,14 +64,18 @@ func (p *Permissions) Renew(caller Caller, now time.Time) (Caller, bool) {
 	return current.withLimitsOf(caller), true
 }
 
-// stillReported returns those groups of an earlier login that the user's latest login has confirmed.
-func (p Principal) stillReported(groups []string) []string {
+// reportedGroups returns the provider's groups for an earlier login. Unless renewals keep the record current, it can
+// only take groups away. A client certificate proves no login at the provider, so it gains none either.
+func (p Principal) reportedGroups(login Caller) []string {
 	if p.LoginGroups == nil {
-		return groups
+		return login.Groups
+	}
+	if p.Renewed && !login.Certificate {
+		return slices.DeleteFunc(slices.Clone(p.LoginGroups), func(group string) bool { return group == "" })
 	}
 
 	isLost := func(group string) bool { return !slices.Contains(p.LoginGroups, group) }
-	return slices.DeleteFunc(slices.Clone(groups), isLost)
+	return slices.DeleteFunc(slices.Clone(login.Groups), isLost)
 }
 
 // LoginGroups returns the value of Principal.LoginGroups for the groups that a provider has reported. The result is

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/base64"
@@ -254,6 +255,8 @@ func (k *Keys) parse(text string) (*claims, error) {
 	payload.Name = payload.Subject
 	if payload.Use == UseRefresh || payload.Use == UseSession {
 		payload.Until = time.Unix(payload.Expiry, 0)
+		// Version 1.0.0-rc.1 numbers no sessions, but its users must be able to log out after the upgrade.
+		payload.Session = cmp.Or(payload.Session, firstSessionOf(payload.NotBefore))
 	} else {
 		payload.Scope = tokenScopeOf(payload.Access)
 		payload.Access = nil

@@ -15,6 +15,7 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/images/propose"
+	"pier/internal/cache"
 	"pier/internal/outcome"
 	"pier/internal/pattern"
 )
@@ -46,6 +47,8 @@ type Config struct {
 type Control struct {
 	// RobotUses tracks when robots authenticate.
 	RobotUses *RobotUses
+	// Renewals keeps asking OpenID providers about their users.
+	Renewals *Renewals
 
 	authenticator
 	state *fsm.State
@@ -73,6 +76,7 @@ func New(cfg Config, state *fsm.State, log *propose.GuardedLog, logger *slog.Log
 
 	c := &Control{state: state, log: log}
 	c.RobotUses = &RobotUses{state: state, log: log, now: cfg.Now, notes: map[robotVersion]useNote{}}
+	c.Renewals = &Renewals{control: c, turn: make(chan struct{}, 1)}
 	c.authenticator = authenticator{
 		Config:    cfg,
 		logger:    logger,
@@ -80,6 +84,7 @@ func New(cfg Config, state *fsm.State, log *propose.GuardedLog, logger *slog.Log
 		providers: providers,
 		issuers:   issuers,
 		bindings:  bindings{control: c},
+		rechecked: cache.New[uint64, time.Time](maxRecheckedSessions),
 	}
 
 	return c
@@ -196,6 +201,9 @@ func newPermissions(snap *Snapshot, closed bool) *auth.Permissions {
 	for _, principal := range stored.Principals {
 		converted := convertPrincipal(principal)
 		converted.Namespace = pattern.Namespace(stored.RobotNamespaces[principal.Name])
+		converted.Renewed = stored.Standing(principal.Name) == fsm.StandingRenewed
+		converted.Suspended = stored.Standing(principal.Name) == fsm.StandingSuspended
+		converted.Ended = auth.EndedSessions(stored.EndedSessions(principal.Name))
 		if groups, isRecorded := stored.LoginGroups[principal.Name]; isRecorded {
 			converted.LoginGroups = strings.Split(groups, " ")
 		}

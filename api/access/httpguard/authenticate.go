@@ -13,6 +13,7 @@ import (
 	"pier/api/access/sso"
 	"pier/api/apierr"
 	"pier/api/request"
+	"pier/internal/cache"
 	"pier/internal/model"
 )
 
@@ -24,6 +25,8 @@ type authenticator struct {
 	providers *sso.Providers
 	issuers   *sso.Issuers
 	bindings  bindings
+	// rechecked maps the browser sessions of LDAP users to when their directory was last asked.
+	rechecked cache.LRU[uint64, time.Time]
 }
 
 // authenticate identifies the caller by a token, a password or a client certificate. A request without credentials is
@@ -193,7 +196,8 @@ func (a *authenticator) revalidate(
 	ctx context.Context, info *request.Info, snap *Snapshot, issuedTo auth.Caller,
 ) (auth.Caller, error) {
 	caller, err := a.logins.Revalidate(ctx, snap.Permissions, issuedTo, info.Address)
-	if errors.Is(err, auth.ErrWrongLogin) {
+	_, isSuspended := errors.AsType[*auth.SuspendedError](err)
+	if errors.Is(err, auth.ErrWrongLogin) && !isSuspended {
 		return auth.Caller{}, errBadToken
 	}
 
@@ -205,6 +209,10 @@ func (a *authenticator) revalidate(
 func (a *authenticator) loginError(err error) error {
 	if expired, ok := errors.AsType[*auth.ExpiredError](err); ok {
 		return unauthorized("%s", expired.Error())
+	}
+
+	if suspended, ok := errors.AsType[*auth.SuspendedError](err); ok {
+		return unauthorized("%v", suspended)
 	}
 
 	if excluded, ok := errors.AsType[*sso.ExcludedError](err); ok {

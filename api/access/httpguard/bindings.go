@@ -16,8 +16,8 @@ import (
 // This prevents someone who later acquires the same name from inheriting their access.
 type bindings struct{ control *Control }
 
-// maxBindAttempts limits how many commands one call of record proposes. It allows for one command per personal token,
-// plus retries after conflicts with concurrent permission changes.
+// maxBindAttempts limits how many commands one call of record proposes, which is one per personal token at most, and
+// how often each of them is built again after a conflict with a concurrent change.
 const maxBindAttempts = 2 * fsm.MaxTokens
 
 var errNotBound error = &model.UnavailableError{
@@ -26,8 +26,25 @@ var errNotBound error = &model.UnavailableError{
 }
 
 // record repeatedly calls nextCommand with the latest permissions and proposes the result, until nextCommand returns
-// nil. If the permissions change in between, the state machine rejects the command and the loop tries again.
+// nil.
 func (b bindings) record(ctx context.Context, name string, nextCommand func(*Snapshot) fsm.Command) error {
+	for range maxBindAttempts {
+		var cmd fsm.Command
+		err := b.propose(ctx, name, func(latest *Snapshot) (fsm.Command, error) {
+			cmd = nextCommand(latest)
+			return cmd, nil
+		})
+		if err != nil || cmd == nil {
+			return err
+		}
+	}
+
+	return fsm.ErrAccessChanged
+}
+
+// propose calls build with the latest permissions, and proposes the command unless it is nil. If the permissions or a
+// document change in between, the state machine rejects the command, and propose builds it again.
+func (b bindings) propose(ctx context.Context, name string, build func(*Snapshot) (fsm.Command, error)) error {
 	// The login has no session yet, so create one. Marking it as relayed stops Propose from retrying a rejected
 	// command, which has to be computed afresh instead.
 	session := &Session{control: b.control, caller: auth.Caller{Name: name}, relayed: true}
@@ -38,14 +55,14 @@ func (b bindings) record(ctx context.Context, name string, nextCommand func(*Sna
 			return err
 		}
 
-		cmd := nextCommand(latest)
-		if cmd == nil {
-			return nil
+		cmd, err := build(latest)
+		if err != nil || cmd == nil {
+			return err
 		}
 
 		session.version = latest.Stored.Version
 		_, err = session.Propose(ctx, cmd)
-		if err != nil && !errors.Is(err, fsm.ErrAccessChanged) {
+		if !errors.Is(err, fsm.ErrAccessChanged) && !errors.Is(err, fsm.ErrDocumentChanged) {
 			return err
 		}
 	}

@@ -13,11 +13,12 @@ const (
 	refreshTokenTTL = 30 * 24 * time.Hour
 	// sessionTTL is how long a browser stays logged in.
 	sessionTTL = 12 * time.Hour
+	// sessionRecheckInterval is how often a node asks an LDAP directory about the user of a browser session.
+	sessionRecheckInterval = time.Minute
+	// maxRecheckedSessions is for how many sessions a node remembers when it has done that.
+	maxRecheckedSessions = 4096
 	// recentLogin is how long after logging in an identity provider's user may create credentials in the web UI.
 	recentLogin = 5 * time.Minute
-	// oidcLoginTTL is how long a login through an OpenID provider is valid. It is short because Pier can't tell whether
-	// the user still exists until the next login.
-	oidcLoginTTL = 12 * time.Hour
 )
 
 // boundedTTL shortens a token's lifetime, so that the token expires no later than the caller's credentials.

@@ -44,7 +44,8 @@ func (a *authenticator) byUserToken(
 			continue
 		}
 
-		return user, true, nil
+		// The ID token may be older than the provider's refusal, so it doesn't end a suspension.
+		return user, true, snap.Permissions.CheckSuspension(user)
 	}
 
 	return auth.Caller{}, known, lastErr
@@ -62,7 +63,7 @@ func (a *authenticator) userFromClaims(
 		}
 		return auth.Caller{}, err
 	}
-	external.Until = a.Now().Add(oidcLoginTTL)
+	external.Until = a.Now().Add(auth.OpenIDSessionTTL)
 
 	user, ok := snap.Permissions.FromProvider(external, a.Now())
 	if !ok {
@@ -153,7 +154,7 @@ func explainRefusal(refused *sso.RefusedError) error {
 	switch refused.Code {
 	case client.DevicePending, client.DeviceSlowDown:
 		return apierr.New(400, apierr.Unauthorized, "%s", refused.Code)
-	case "invalid_client":
+	case codeInvalidClient:
 		const remedy = "; an administrator can set the client ID and secret with `pier access provider add oidc --replace`"
 		return &model.UnavailableError{Reason: refused.Error() + remedy, Err: errClientRefused}
 	}
@@ -188,9 +189,20 @@ func (a *authenticator) redeem(
 		return auth.Caller{}, &sso.RejectedError{Reason: "the token's nonce belongs to another login"}
 	}
 
+	user, err := a.userFromResponse(ctx, snap, provider, claims, tokens.Access)
+	if err != nil {
+		return auth.Caller{}, err
+	}
+	return a.bindings.control.Renewals.begin(ctx, user, tokens.Refresh, claims.Expires)
+}
+
+// userFromResponse is like userFromClaims, for claims that the provider has sent to this node with an access token.
+func (a *authenticator) userFromResponse(
+	ctx context.Context, snap *Snapshot, provider sso.Provider, claims sso.Claims, accessToken string,
+) (auth.Caller, error) {
 	// A provider that never lets Pier read UserInfo has nothing to add. Any other failure ends the login, because the
 	// user and the user's personal tokens would otherwise lose their groups.
-	claims, err = a.issuers.AddUserInfo(ctx, provider, claims, tokens.Access)
+	claims, err := a.issuers.AddUserInfo(ctx, provider, claims, accessToken)
 	mayLackGroups := errors.Is(err, sso.ErrUserInfoRefused)
 	if mayLackGroups {
 		a.bindings.control.logger.Warn("using only the claims of the ID token", "provider", provider.Name, "err", err)

@@ -9,6 +9,9 @@ import (
 	"pier/internal/outcome"
 )
 
+// codeInvalidClient is the OAuth error for a wrong client ID or secret.
+const codeInvalidClient = "invalid_client"
+
 // errClientRefused means that an OpenID provider doesn't accept Pier's own credentials.
 var errClientRefused = errors.New("the provider refuses the client ID or secret")
 

@@ -235,7 +235,13 @@ func (c *Control) sendToken(w http.ResponseWriter, keys *auth.Keys, req tokenReq
 		signer = keys.ThatSigned(req.secret)
 	}
 
+	// Robots and personal tokens get no refresh token. They keep using their secret, which has its own expiry.
 	caller := req.caller
+	getsRefreshToken := req.wantsRefreshToken && caller.OwnsAccount()
+	if getsRefreshToken && !usedRefreshToken {
+		caller.Session = auth.NewSession(now)
+	}
+
 	scopes := snap.Permissions.FilterScopes(caller, req.scopes)
 	caller.Groups = snap.Permissions.Granted(req.caller.Groups)
 	ttl := boundedTTL(cmp.Or(c.TokenTTL, defaultAccessTokenTTL), caller, now)
@@ -256,8 +262,7 @@ func (c *Control) sendToken(w http.ResponseWriter, keys *auth.Keys, req tokenReq
 		response.Type = "Bearer"
 	}
 
-	// Robots and personal tokens get no refresh token. They keep using their secret, which has its own expiry.
-	if req.wantsRefreshToken && caller.OwnsAccount() {
+	if getsRefreshToken {
 		if usedRefreshToken {
 			// Return the same refresh token, because a new one would outlive the rotation of the old cluster secret.
 			response.RefreshToken = req.secret

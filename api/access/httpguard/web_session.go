@@ -2,6 +2,7 @@ package httpguard
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"time"
@@ -41,7 +42,38 @@ func (a *authenticator) byCookie(info *request.Info, r *http.Request, snap *Snap
 		return auth.Caller{}, ErrLogin
 	}
 
-	return caller, nil
+	if caller.Kind != auth.KindUser || caller.Provider == "" || snap.Permissions.IsOpenIDUser(caller) {
+		return caller, nil
+	}
+	return a.recheckDirectoryUser(r.Context(), info, snap, caller)
+}
+
+// recheckDirectoryUser ends the browser session of a user whom the LDAP directory no longer admits. A session is short,
+// so it continues while the directory doesn't respond.
+func (a *authenticator) recheckDirectoryUser(
+	ctx context.Context, info *request.Info, snap *Snapshot, caller auth.Caller,
+) (auth.Caller, error) {
+	if at, ok := a.rechecked.Get(caller.Session); ok && a.Now().Sub(at).Abs() < sessionRecheckInterval {
+		return caller, nil
+	}
+
+	current, err := a.logins.Revalidate(ctx, snap.Permissions, caller, info.Address)
+	switch {
+	case errors.Is(err, auth.ErrNoAnswer):
+		current = caller
+	case errors.Is(err, auth.ErrWrongLogin):
+		return auth.Caller{}, ErrLogin
+	case err != nil:
+		return auth.Caller{}, a.loginError(err)
+	}
+
+	// A visitor who has hung up hasn't given the directory time to respond.
+	if ctx.Err() != nil {
+		return auth.Caller{}, ctx.Err()
+	}
+
+	a.rechecked.Add(caller.Session, a.Now())
+	return current, nil
 }
 
 // newCookie returns an empty, expired session cookie. Sending it unchanged deletes the browser's cookie. The cookie is
@@ -57,9 +89,8 @@ func (n Network) newCookie(r *http.Request) *http.Cookie {
 	return cookie
 }
 
-// LogOut deletes the browser's session cookie. The token in the cookie isn't revoked: it stays valid until it expires
-// or the user's account changes.
-func (c *Control) LogOut(w http.ResponseWriter, r *http.Request) {
+// DeleteCookie makes the browser forget its session cookie.
+func (c *Control) DeleteCookie(w http.ResponseWriter, r *http.Request) {
 	http.SetCookie(w, c.newCookie(r))
 }
 
@@ -101,6 +132,7 @@ func (c *Control) startSession(w http.ResponseWriter, r *http.Request, snap *Sna
 	}
 
 	now := c.Now()
+	caller.Session = auth.NewSession(now)
 	caller.Groups = snap.Permissions.Granted(caller.Groups)
 	token, err := keys.Issue(auth.UseSession, caller, nil, now, boundedTTL(sessionTTL, caller, now))
 	if err != nil {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/coreos/go-oidc/v3/oidc"
+
 	"pier/api/access/auth"
 )
 
@@ -19,7 +21,8 @@ func (p Provider) Issuer() Issuer {
 }
 
 // scopes returns the OAuth scopes to request for a login: "openid", the configured scopes, and those that provide the
-// user's name and groups. announced lists the scopes that the issuer supports. p must be an OpenID provider.
+// user's name, the groups and a refresh token. announced lists the scopes that the issuer supports. p must be an OpenID
+// provider.
 func (p Provider) scopes(announced []string) []string {
 	requested := slices.Clone(p.OIDC.Scopes)
 
@@ -30,6 +33,10 @@ func (p Provider) scopes(announced []string) []string {
 		}
 		if p.needsGroups() && slices.Contains(announced, "groups") {
 			requested = append(requested, "groups")
+		}
+		// An issuer whose list lacks this scope may refuse the whole login for it.
+		if len(announced) == 0 || slices.Contains(announced, oidc.ScopeOfflineAccess) {
+			requested = append(requested, oidc.ScopeOfflineAccess)
 		}
 	}
 	if p.OIDC.NameClaim == emailClaim {
@@ -67,12 +74,11 @@ func (p Provider) Person(claims Claims) (auth.Caller, error) {
 		return auth.Caller{}, rejected("the provider has not verified the e-mail address")
 	}
 
-	subject := claims.Text("sub")
-	if subject == "" {
+	if claims.Text("sub") == "" {
 		return auth.Caller{}, rejected("the token has no claim sub with the user's ID")
 	}
 
-	id := externalID(claims.Issuer + " " + subject)
+	id := claims.ExternalID()
 	user := auth.Caller{
 		Kind:               auth.KindUser,
 		Name:               accountName(name, id),
@@ -87,6 +93,9 @@ func (p Provider) Person(claims Claims) (auth.Caller, error) {
 	}
 	return user, nil
 }
+
+// ExternalID returns the auth.Caller.ExternalID of the user whom the claims are about.
+func (c Claims) ExternalID() string { return externalID(c.Issuer + " " + c.Text("sub")) }
 
 // issuedTo reports whether the token was issued to the given OAuth client. The client must be among the audiences, and
 // must be the authorized party (azp). Only a token with a single audience may omit azp.

@@ -9,12 +9,19 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/coreos/go-oidc/v3/oidc"
 	"golang.org/x/oauth2"
 
 	"pier/api/client"
 	"pier/internal/egress"
+)
+
+// Google refuses the scope offline_access. It issues a refresh token at each login only with these parameters.
+const (
+	googleIssuer       = "https://accounts.google.com"
+	googleOfflineQuery = "?access_type=offline&prompt=consent"
 )
 
 // OAuth returns the issuer's endpoints, with the credentials and scopes for a login through an OpenID provider. It
@@ -30,6 +37,10 @@ func (s *Issuers) OAuth(ctx context.Context, p Provider) (*oauth2.Config, error)
 	if !issuer.mayReach(doc.Authorization) || !issuer.mayReach(doc.Token) {
 		err := errors.New("the discovery document lacks a usable authorization_endpoint or token_endpoint")
 		return nil, issuer.unreachable(err)
+	}
+
+	if issuer.URL == googleIssuer {
+		doc.Authorization += googleOfflineQuery
 	}
 
 	return &oauth2.Config{
@@ -81,8 +92,24 @@ func (s *Issuers) StartDevice(ctx context.Context, p Provider) (*client.DeviceLo
 // Code is either an OAuth authorization code with its redirect URL and PKCE verifier, or a device code.
 type Code struct{ Code, Redirect, Verifier, Device string }
 
-// Tokens holds the ID token of a login, and the access token with which Pier may request the user's UserInfo.
-type Tokens struct{ ID, Access string }
+// Tokens holds what an issuer sends for a login or a renewal.
+type Tokens struct {
+	ID string
+	// Access lets Pier request the user's UserInfo until AccessExpires, which is zero if the issuer doesn't say.
+	Access        string
+	AccessExpires time.Time
+	// Refresh lets Pier ask the issuer about the user again. It is empty if the issuer sends none that Pier can store.
+	Refresh string
+}
+
+func tokensOf(response *oauth2.Token) Tokens {
+	tokens := Tokens{Access: response.AccessToken, AccessExpires: response.Expiry}
+	tokens.ID, _ = response.Extra("id_token").(string)
+	if len(response.RefreshToken) <= maxToken {
+		tokens.Refresh = response.RefreshToken
+	}
+	return tokens
+}
 
 // Redeem exchanges a code for tokens. The caller must verify the ID token. Redeem returns a *RefusedError if the issuer
 // refuses the request, a *RejectedError if it sends no ID token, and an *UnreachableError if it fails in any other way.
@@ -102,24 +129,26 @@ func (s *Issuers) Redeem(ctx context.Context, p Provider, code Code) (Tokens, er
 		}
 	}
 
-	token, err := s.cacheFor(p.Issuer()).exchange(ctx, *cfg, code.Code, options)
+	cache := s.cacheFor(p.Issuer())
+	response, err := cache.exchange(*cfg, func(cfg *oauth2.Config) (*oauth2.Token, error) {
+		return cfg.Exchange(oidc.ClientContext(ctx, cache.client), code.Code, options...)
+	})
 	if err != nil {
 		return Tokens{}, p.classifyError(err)
 	}
 
-	idToken, _ := token.Extra("id_token").(string)
-	if idToken == "" {
+	tokens := tokensOf(response)
+	if tokens.ID == "" {
 		return Tokens{}, rejected("the issuer's response has no ID token; check the provider's scopes")
 	}
-
-	return Tokens{ID: idToken, Access: token.AccessToken}, nil
+	return tokens, nil
 }
 
 // exchange requests tokens. Some issuers register each client for only one way of sending its secret, which discovery
 // doesn't tell, so exchange tries the other way if the client is refused. oauth2.AuthStyleAutoDetect would do that
 // after any error, and so repeat each pending device poll.
 func (c *issuerCache) exchange(
-	ctx context.Context, cfg oauth2.Config, code string, options []oauth2.AuthCodeOption,
+	cfg oauth2.Config, request func(*oauth2.Config) (*oauth2.Token, error),
 ) (*oauth2.Token, error) {
 	styles := []oauth2.AuthStyle{oauth2.AuthStyleInHeader, oauth2.AuthStyleInParams}
 	if cfg.ClientSecret == "" {
@@ -132,7 +161,7 @@ func (c *issuerCache) exchange(
 	for _, style := range styles {
 		cfg.Endpoint.AuthStyle = style
 
-		token, err := cfg.Exchange(oidc.ClientContext(ctx, c.client), code, options...)
+		token, err := request(&cfg)
 		if !refusesClient(err) {
 			c.authStyles.Store(cfg.ClientID, style)
 			return token, err
@@ -191,7 +220,12 @@ func (p Provider) classifyError(err error) error {
 		return p.Issuer().unreachable(errors.New("the issuer responded with " + refused.Response.Status))
 	}
 
-	secrets := []string{p.OIDC.ClientSecret, egress.Credentials(refused.Response.Request)}
+	return p.refusal(refused)
+}
+
+// refusal describes an issuer's error response without Pier's credentials and the given secrets.
+func (p Provider) refusal(refused *oauth2.RetrieveError, secrets ...string) *RefusedError {
+	secrets = append(secrets, p.OIDC.ClientSecret, egress.Credentials(refused.Response.Request))
 	return &RefusedError{
 		Provider:    p.Name,
 		Code:        egress.Redact(cmp.Or(refused.ErrorCode, refused.Response.Status), secrets...),

@@ -28,12 +28,7 @@ func (s *Issuers) AddUserInfo(ctx context.Context, p Provider, claims Claims, ac
 		return claims, nil
 	}
 
-	body, err := cache.fetchUserInfo(ctx, endpoint, accessToken)
-	if err != nil {
-		return claims, err
-	}
-
-	info, err := cache.parseUserInfo(ctx, body)
+	info, err := cache.userInfo(ctx, endpoint, accessToken)
 	if err != nil {
 		return claims, err
 	}
@@ -74,6 +69,15 @@ func (c *issuerCache) document() discoveryDocument {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.doc
+}
+
+// userInfo returns what the UserInfo endpoint says about the owner of an access token.
+func (c *issuerCache) userInfo(ctx context.Context, endpoint, accessToken string) (Claims, error) {
+	body, err := c.fetchUserInfo(ctx, endpoint, accessToken)
+	if err != nil {
+		return Claims{}, err
+	}
+	return c.parseUserInfo(ctx, body)
 }
 
 func (c *issuerCache) fetchUserInfo(ctx context.Context, endpoint, accessToken string) ([]byte, error) {

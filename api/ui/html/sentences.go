@@ -140,6 +140,7 @@ var predicates = map[string]predicate{
 	"/access/trust/test":            {"test", "tested", "a token against the trust rules"},
 	"/access/token/revoke":          {"revoke", "revoked", "the personal token `1`|a personal token"},
 	"/account/token/revoke":         {"revoke", "revoked", "the personal token `1`|a personal token"},
+	"/logout":                       {"end", "ended", "a session"},
 	"/account/token/add":            {"create", "created", "the personal token `1`|a personal token"},
 	"/account/password":             {"set", "set", "a new password"},
 

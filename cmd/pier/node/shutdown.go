@@ -309,7 +309,8 @@ func (n *Node) takeLastSnapshot() {
 	}
 }
 
-// reportUses writes the pulls and the uses of robots that this node has only in memory to the replicated state.
+// reportUses writes what this node has only in memory to the replicated state: the pulls, the uses of robots, and the
+// refresh tokens that an OpenID provider has just rotated.
 func (n *Node) reportUses() {
 	ctx, cancel := context.WithTimeout(context.Background(), reportTimeout)
 	defer cancel()
@@ -320,6 +321,7 @@ func (n *Node) reportUses() {
 	if err := n.parts.api.ReportRobotUses(ctx); err != nil {
 		n.opts.Logger.Debug("can't report the latest uses of robots", "err", err)
 	}
+	n.parts.api.FinishRenewals(ctx)
 }
 
 // abandon runs cleanup after a fatal error. Because a broken disk could block cleanup forever, abandon stops waiting

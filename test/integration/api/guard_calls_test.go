@@ -51,6 +51,7 @@ var calls = map[string]string{
 	"GET /ca":           everybody,
 	"GET /login":        everybody,
 	"GET /openapi.json": everybody,
+	"POST /logout":      everybody,
 
 	"GET /repositories":        anyToken,
 	"GET /find":                anyToken,

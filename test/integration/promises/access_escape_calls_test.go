@@ -132,7 +132,7 @@ const changePassword = "POST /account/password"
 
 // publicCalls lists the endpoints that need no credentials. The escape test skips them, because they give a namespace
 // owner nothing that anonymous users don't have.
-var publicCalls = []string{"GET /ca", "GET /login", "GET /openapi.json"}
+var publicCalls = []string{"GET /ca", "GET /login", "GET /openapi.json", "POST /logout"}
 
 const (
 	byName         = `"name":"$name"`

@@ -187,8 +187,9 @@ const oidcHelp = "Users log in with a browser, using `pier auth login --oidc`. "
 	"has verified their address.\n\n" +
 	"Pier ignores groups unless you map them. --map THEIRS=GROUP maps one group, and --all-groups maps\n" +
 	"all groups. Everyone at the provider can log in, unless you add --require-group.\n\n" +
-	"A session lasts 12 hours. The client secret is stored unencrypted in the cluster's state, and\n" +
-	"is never sent to users."
+	"A session lasts 12 hours. Pier asks the provider about each user at least hourly, so allow refresh\n" +
+	"tokens and the scope offline_access. The client secret and the refresh tokens are stored\n" +
+	"unencrypted in the cluster's state, and are never sent to users."
 
 func newAddOIDC(s *cli.Session) *cobra.Command {
 	cmd := &cobra.Command{
