@@ -22,6 +22,8 @@ type Options struct {
 	Namespace pattern.Namespace
 	// Dir is the directory against which the relative paths of secret files are resolved.
 	Dir string
+	// SecretDirs lists further directories in which secret files may lie.
+	SecretDirs []string
 	// Prune removes the cluster's entries that the file doesn't list. Sections that the file omits are never pruned.
 	Prune bool
 	// SendSecrets updates every entry that has a secret file, even if nothing else about the entry has changed.

@@ -84,9 +84,9 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 
 	switch {
 	case settings.LDAP != nil:
-		settings.LDAP.BindPassword, err = entry.SecretFile.line(p.Dir)
+		settings.LDAP.BindPassword, err = entry.SecretFile.line(p.locateSecret)
 	case settings.OIDC != nil:
-		settings.OIDC.ClientSecret, err = entry.SecretFile.line(p.Dir)
+		settings.OIDC.ClientSecret, err = entry.SecretFile.line(p.locateSecret)
 	}
 	if err != nil {
 		return err

@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -206,10 +205,14 @@ func (p *planner) parseRepository(entry Repository) (fsm.DescribeRepository, err
 		return none, errors.New("use either readme or readme_file")
 	}
 
-	// The content gets published, so a team's file must not be able to name any file on the machine that applies it.
-	file, err := os.OpenInRoot(cmp.Or(p.Dir, "."), entry.ReadmeFile)
+	path, err := locate(entry.ReadmeFile, p.Dir, nil, "")
 	if err != nil {
 		return none, fmt.Errorf("readme_file must name a file in or below the directory of the YAML file: %w", err)
+	}
+
+	file, err := os.Open(path)
+	if err != nil {
+		return none, err
 	}
 	defer func() { _ = file.Close() }()
 

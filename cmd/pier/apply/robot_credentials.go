@@ -46,7 +46,7 @@ func (p *planner) changedSecret(c *Change, r Robot) (*string, error) {
 		return nil, nil
 	}
 
-	text, err := r.SecretFile.line(p.Dir)
+	text, err := r.SecretFile.line(p.locateSecret)
 	if err != nil {
 		return nil, err
 	}

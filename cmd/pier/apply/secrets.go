@@ -6,7 +6,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 )
 
@@ -16,8 +15,8 @@ const maxSecretSize = 64 << 10
 // SecretFile is the path of a file that contains a secret. The YAML file holds only such paths, never the secrets.
 type SecretFile string
 
-// read returns the contents of the file, or "" if the path is empty. A relative path is resolved against dir.
-func (s SecretFile) read(dir string) (string, error) {
+// read returns the contents of the file, or "" if the path is empty.
+func (s SecretFile) read(locate locator) (string, error) {
 	path := string(s)
 	if path == "" {
 		return "", nil
@@ -25,8 +24,10 @@ func (s SecretFile) read(dir string) (string, error) {
 	if strings.Contains(path, "://") {
 		return "", errURLForPath
 	}
-	if !filepath.IsAbs(path) {
-		path = filepath.Join(dir, path)
+
+	path, err := locate(path)
+	if err != nil {
+		return "", err
 	}
 
 	f, err := os.Open(path)
@@ -49,7 +50,7 @@ func (p *planner) keepsSecret(c *Change, file SecretFile) bool {
 	if c.Action != actionChange || p.SendSecrets {
 		return false
 	}
-	if _, err := file.read(p.Dir); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := file.read(p.locateSecret); !errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
 
@@ -58,8 +59,8 @@ func (p *planner) keepsSecret(c *Change, file SecretFile) bool {
 }
 
 // line returns the first line of the file, without its line ending.
-func (s SecretFile) line(dir string) (string, error) {
-	text, err := s.read(dir)
+func (s SecretFile) line(locate locator) (string, error) {
+	text, err := s.read(locate)
 	if err != nil {
 		return "", err
 	}
@@ -69,8 +70,8 @@ func (s SecretFile) line(dir string) (string, error) {
 }
 
 // registryPassword returns the file's contents as ReadRegistryPassword does.
-func (s SecretFile) registryPassword(dir string) (string, error) {
-	text, err := s.read(dir)
+func (s SecretFile) registryPassword(locate locator) (string, error) {
+	text, err := s.read(locate)
 	if err != nil {
 		return "", err
 	}
@@ -96,12 +97,12 @@ var errURLForPath = errors.New("want the path of a file, not a URL; put the URL 
 // ReadHeaders reads HTTP headers from a file with one "NAME: VALUE" on each line. An empty path yields an empty map.
 // ReadHeaders fails if the file can't be read, is larger than 64 KiB, or contains a line in another format.
 func ReadHeaders(path string) (map[string]string, error) {
-	return SecretFile(path).headers("")
+	return SecretFile(path).headers(anywhere)
 }
 
-// headers is like ReadHeaders, but resolves a relative path against dir.
-func (s SecretFile) headers(dir string) (map[string]string, error) {
-	text, err := s.read(dir)
+// headers is like ReadHeaders, for the file that locate finds.
+func (s SecretFile) headers(locate locator) (map[string]string, error) {
+	text, err := s.read(locate)
 	if err != nil {
 		return nil, err
 	}

@@ -216,7 +216,7 @@ func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 	hasSameLogin := u.URL == old.URL && u.User == old.User
 	keepsPassword := hasSameLogin && p.keepsSecret(c, entry.PasswordFile)
 	if !keepsPassword {
-		u.Password, err = entry.PasswordFile.registryPassword(p.Dir)
+		u.Password, err = entry.PasswordFile.registryPassword(p.locateSecret)
 		if err != nil {
 			return err
 		}

@@ -63,6 +63,8 @@ func New() *cobra.Command {
 	flags.BoolVar(&o.plan.Prune, "prune", false,
 		"remove entries that aren't in the file (only for the sections that it has)")
 	flags.BoolVar(&o.plan.SendSecrets, "send-secrets", false, "send all secrets, even for entries that haven't changed")
+	flags.StringArrayVar(&o.plan.SecretDirs, "secrets-dir", nil,
+		"also read secret files from this `DIRECTORY`, besides that of the YAML file; repeatable")
 	o.AddFlags(cmd)
 
 	return o.AsksFirst(cmd)
@@ -86,7 +88,7 @@ func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
 		return o.apply()
 	}
 
-	if o.DryRun || o.plan.Prune || o.plan.SendSecrets || o.Format != "" {
+	if o.DryRun || o.plan.Prune || o.plan.SendSecrets || len(o.plan.SecretDirs) > 0 || o.Format != "" {
 		return cli.UsageError("--export only prints YAML; leave out --prune, --dry-run, --send-secrets and -o")
 	}
 
