@@ -102,3 +102,10 @@ func (c *Client) RepositoriesWithTrash(ctx context.Context) ([]string, error) {
 	slices.Sort(names)
 	return slices.Compact(names), nil
 }
+
+// AddsReaders reports whether anyone but the caller can read the repository to, and not the repository from. It returns
+// the errors of PreviewReaders.
+func (c *Client) AddsReaders(ctx context.Context, from, to string) (bool, error) {
+	readers, err := PreviewReaders.Do(ctx, c, ReadersRequest{Repository: to, From: from})
+	return !readers.IsZero(), err
+}

@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"path"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/opencontainers/go-digest"
@@ -31,6 +29,7 @@ type blobSender struct {
 
 	blobSlots *semaphore.Weighted
 	holders   *memo[string] // For each blob, the first destination repository that received it.
+	proven    *memo[error]  // For each blob that has been sent or read, whether the source really has its bytes.
 }
 
 func newBlobSender(from Source, store blobStore, o Options) *blobSender {
@@ -40,6 +39,7 @@ func newBlobSender(from Source, store blobStore, o Options) *blobSender {
 		store:     store,
 		blobSlots: semaphore.NewWeighted(blobsAtOnce),
 		holders:   &memo[string]{},
+		proven:    &memo[error]{},
 	}
 }
 
@@ -48,6 +48,7 @@ func (p *blobSender) addBlobs(
 ) (map[digest.Digest]error, error) {
 	r.blobs.forgetIfFull()
 	p.holders.forgetIfFull()
+	p.proven.forgetIfFull()
 
 	blobs := slices.Concat(required, optional)
 	failures := make([]error, len(blobs))
@@ -122,7 +123,7 @@ func (p *blobSender) mountOrSend(ctx context.Context, r *repository, blob oci.De
 		return nil
 	}
 
-	if holder == "" || !p.mayMount(r, blob.Digest, holder) {
+	if holder == "" || !p.mayMount(ctx, r, blob.Digest, holder) {
 		holder = p.findHolder(ctx, r, blob.Digest)
 	}
 	if holder != "" {
@@ -132,14 +133,22 @@ func (p *blobSender) mountOrSend(ctx context.Context, r *repository, blob oci.De
 		}
 	}
 
-	return p.send(ctx, r, blob)
+	if err := p.send(ctx, r, blob); err != nil {
+		return err
+	}
+
+	p.proven.offer(blob.Digest, nil)
+	return nil
 }
 
 // mount links a blob from holder, another destination repository that already contains it, and reports whether that was
 // possible.
 func (p *blobSender) mount(ctx context.Context, r *repository, d digest.Digest, holder string) (bool, error) {
-	// Without this check, a manifest could obtain another repository's private layer just by naming its digest.
+	// Without these checks, a manifest could obtain another repository's private layer just by naming its digest.
 	if err := p.checkSource(ctx, r, d); err != nil {
+		return false, err
+	}
+	if err := attempt(p.proven, d, func() error { return p.verifyFile(ctx, r, d) }); err != nil {
 		return false, err
 	}
 	if p.DryRun {
@@ -163,6 +172,31 @@ func (p *blobSender) checkSource(ctx context.Context, r *repository, d digest.Di
 	return err
 }
 
+// verifyFile returns an error if a source that consists of files has other bytes under a blob's digest.
+func (p *blobSender) verifyFile(ctx context.Context, r *repository, d digest.Digest) error {
+	if _, isRemote := p.from.(BlobChecker); isRemote {
+		return nil
+	}
+
+	content, _, err := p.from.Blob(ctx, r.name, d)
+	if isBorrowed(err) {
+		return nil // mayMount has decided.
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { _ = content.Close() }()
+
+	verifier := d.Verifier()
+	if _, err := io.Copy(verifier, content); err != nil {
+		return fmt.Errorf("read the layer %s: %w", d, err)
+	}
+	if !verifier.Verified() {
+		return wrongBytes(d)
+	}
+	return nil
+}
+
 // checkBlob checks for a blob in the cheapest way that the source offers.
 func checkBlob(ctx context.Context, source Source, repo string, d digest.Digest) error {
 	if checker, ok := source.(BlobChecker); ok {
@@ -182,17 +216,15 @@ func isBorrowed(err error) bool {
 	return borrowed
 }
 
-// mayMount reports whether a repository may get a blob from holder. A bundle can claim any team's private layer as
-// borrowed, so such a blob stays in its innermost namespace, unless the user has chosen what the import covers.
-func (p *blobSender) mayMount(r *repository, d digest.Digest, holder string) bool {
+// mayMount reports whether a repository may get a blob from holder.
+func (p *blobSender) mayMount(ctx context.Context, r *repository, d digest.Digest, holder string) bool {
 	b, isBundle := p.from.(*bundle)
 	if !isBundle {
 		return true
 	}
 
 	_, borrowed := b.list.Borrowed[d]
-	isChosen := len(p.Patterns) > 0 || strings.Trim(p.As, "/") != ""
-	return !borrowed || isChosen || path.Dir(holder) == path.Dir(r.destName)
+	return !borrowed || (p.mayBorrow != nil && p.mayBorrow(ctx, holder, r.destName))
 }
 
 // findHolder returns another destination repository from which the caller may pull a blob, or "" if it finds none.
@@ -201,7 +233,7 @@ func (p *blobSender) findHolder(ctx context.Context, r *repository, d digest.Dig
 		return ""
 	}
 
-	isUnusable := func(name string) bool { return name == r.destName || !p.mayMount(r, d, name) }
+	isUnusable := func(name string) bool { return name == r.destName || !p.mayMount(ctx, r, d, name) }
 	candidates := slices.DeleteFunc(p.Holders(d), isUnusable)
 	candidates = candidates[:min(len(candidates), maxMounts)]
 

@@ -155,7 +155,8 @@ type borrowedBlobError struct {
 func (e *borrowedBlobError) Error() string {
 	return fmt.Sprintf("the layer %s came with %.200s, but no selected repository has it here; "+
 		"import that bundle again, export without --since, or select more repositories "+
-		"(layers cross namespaces only with a pattern, such as '**' for a bundle that you trust)", e.blob, e.bundle)
+		"(add --share-layers if you trust the bundle; without it, layers reach no new readers, "+
+		"and cross namespaces only with a pattern)", e.blob, e.bundle)
 }
 
 func (e *borrowedBlobError) Unwrap() error { return fs.ErrNotExist }
@@ -174,6 +175,8 @@ type ImportOptions struct {
 	Options
 	// AnyOrder imports an incremental bundle even if its predecessor hasn't been imported.
 	AnyOrder bool
+	// ShareLayers trusts a bundle to take the layers that it omits from any selected repository.
+	ShareLayers bool
 	// Warn receives a message if the destination has only some of the predecessor's changes. It may be nil.
 	Warn func(text string)
 }
@@ -186,6 +189,7 @@ func Import(ctx context.Context, from Source, to Destination, o ImportOptions) (
 			return Result{}, err
 		}
 		o.Holders = func(d digest.Digest) []string { return b.holders(d, o.Selection) }
+		o.mayBorrow = (&borrowing{options: o, destination: to}).allows
 	}
 
 	o.Partial = partialImagesOf(from)

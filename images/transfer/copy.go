@@ -96,6 +96,9 @@ type Options struct {
 	// transfer. It may be nil.
 	Approve func(repos []string) error
 
+	// mayBorrow reports whether a blob that a bundle omits may be mounted from one repository into another.
+	mayBorrow func(ctx context.Context, from, to string) bool
+
 	onCopied func(repo string) error // see copier.onCopied
 }
 

@@ -105,6 +105,9 @@ func (p *pusher) copyTagged(ctx context.Context, w *walk, image Image) (tagChang
 		if err := p.checkMove(current, image); err != nil {
 			return tagChange{}, err
 		}
+		if err := p.checkBuildTimes(ctx, w.repository, current, m); err != nil {
+			return tagChange{}, err
+		}
 	}
 
 	change.missingChild, err = w.copyReferences(ctx, m, 0)
@@ -163,6 +166,49 @@ func (p *pusher) checkMove(current model.Tag, image Image) error {
 		return errors.New("the tag already points at a newer image; add --replace to move the tag")
 	}
 	return nil
+}
+
+// checkBuildTimes returns an error if an image from Distribution's directory would replace one that was built later.
+// The push times of that source are the times of its files, which are new if the directory has been copied.
+func (p *pusher) checkBuildTimes(ctx context.Context, r *repository, current model.Tag, m manifest) error {
+	_, isDirectory := p.from.(*distribution)
+	stored, isReadable := p.to.(ContentReader)
+	if !isDirectory || !isReadable || p.Replace {
+		return nil
+	}
+
+	imported, err := p.pushTime(ctx, r, Image{}, m)
+	if err != nil {
+		return err
+	}
+
+	if !imported.IsZero() && imported.Before(buildTime(ctx, stored, r.destName, current.Digest)) {
+		return errors.New("the tag already points at an image that was built later; add --replace to move the tag")
+	}
+	return nil
+}
+
+// buildTime returns when an image in the destination was built, or the zero time if that can't be read.
+func buildTime(ctx context.Context, stored ContentReader, repo string, image digest.Digest) time.Time {
+	source := inspect.Source{
+		Manifest: func(ctx context.Context, d digest.Digest) (oci.Parsed, error) {
+			mediaType, body, err := stored.ReadManifest(ctx, repo, d)
+			if err != nil {
+				return oci.Parsed{}, err
+			}
+			return oci.ParseManifest(mediaType, body)
+		},
+		Blob: func(ctx context.Context, d digest.Digest) (io.ReadCloser, error) {
+			content, _, err := stored.PullBlob(ctx, repo, d)
+			return content, err
+		},
+	}
+
+	parsed, err := source.Manifest(ctx, image)
+	if err != nil {
+		return time.Time{}
+	}
+	return inspect.Created(ctx, source, parsed)
 }
 
 // pushTime returns the time to record for a tag: when it was pushed, or else when its image was built, or else the zero

@@ -1,8 +1,10 @@
 package registries
 
 import (
+	"bytes"
 	"fmt"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -199,6 +201,50 @@ func TestBundleCrossesNamespacesOnlyWithPatterns(t *testing.T) {
 		s.runImport(tuesday, selecting(""), "factory/b/app:1 cross namespaces")
 		s.runImport(tuesday, selecting("/"), "factory/b/app:1 cross namespaces")
 		s.runImport(tuesday, selecting("", "**"))
+	})
+}
+
+func TestBundleGivesALayerToNewReadersOnlyIfItIsTrusted(t *testing.T) {
+	inBubble(t, func(t *testing.T, s importSite) {
+		ctx, admin := t.Context(), s.Nodes[0].Control()
+		dir, images := t.TempDir(), map[string]object{"1": imageOfYear(2020, layer())}
+
+		s.push("factory/payroll", images)
+		monday, _ := s.runExport(dir, "monday.tar", "")
+		s.push("factory/vendor", images)
+		tuesday, _ := s.runExport(dir, "tuesday.tar", monday)
+		s.runImport(monday, selecting("away"))
+
+		s.Must(client.AddUser.Run(ctx, admin, client.UserRequest{Name: "root", Password: "root's own"}))
+		s.Must(client.AddGrant.Run(ctx, admin, client.Grant{Subject: "anonymous", Right: "pull", Pattern: "**/vendor"}))
+		s.runImport(tuesday, selecting("away"), "factory/vendor:1 --share-layers")
+
+		result, err := s.tryImport(tuesday, transfer.ImportOptions{Options: selecting("away"), ShareLayers: true})
+		s.Must(err)
+		wantFailures(t, result)
+	})
+}
+
+// An archive names an image that the registry has, in order to get its layer into another repository.
+func TestArchiveCannotGetALayerWithoutItsBytes(t *testing.T) {
+	inBubble(t, func(t *testing.T, s importSite) {
+		private := layer()
+		img := imageOfYear(2020, private)
+		s.push("factory/payroll", map[string]object{"1": img})
+		s.push("factory/vendor", map[string]object{"1": img})
+		name, _ := s.runExport(t.TempDir(), "crafted.tar", "")
+
+		archive, err := os.ReadFile(name)
+		s.Must(err)
+		s.Must(os.WriteFile(name, bytes.ReplaceAll(archive, private.data, make([]byte, len(private.data))), 0o600))
+
+		s.push("away/factory/payroll", map[string]object{"0": imageOfYear(2021, private)})
+		result, err := s.tryImport(name, transfer.ImportOptions{Options: selecting("away")})
+		s.Must(err)
+
+		if !slices.ContainsFunc(result.Failures, func(f transfer.Failure) bool { return f.Image == "factory/vendor:1" }) {
+			t.Errorf("the import's failures = %v, want one for factory/vendor:1", result.Failures)
+		}
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 
@@ -218,6 +219,26 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 }
 
 // Each broken image is reported and gets no tag. The others are imported, and no file outside the directory is read.
+// The files of a copied directory are newer than any tag in the registry.
+func TestCopiedDirectoryDoesNotReplaceALaterBuild(t *testing.T) {
+	inBubble(t, func(t *testing.T, s importSite) {
+		current, older, newer := imageOfYear(2021, layer()), imageOfYear(2020, layer()), imageOfYear(2022, layer())
+		s.push("app", map[string]object{"prod": current, "test": current})
+		dir := tree{}.distribution("app", map[string]object{"prod": older, "test": newer}).write(t)
+
+		s.advanceClock(time.Minute)
+		for _, tag := range []string{"prod", "test"} {
+			s.Must(os.Chtimes(filepath.Join(dir, tagFile("app", tag)), time.Now(), time.Now()))
+		}
+
+		s.runImport(dir, transfer.Options{}, "app:prod built later")
+		s.wantImages("app", map[string]object{"prod": current, "test": newer})
+
+		s.runImport(dir, transfer.Options{Replace: true})
+		s.wantImages("app", map[string]object{"prod": older, "test": newer})
+	})
+}
+
 func TestImportSkipsAndReportsBrokenImagesInADirectory(t *testing.T) {
 	images := map[string]object{}
 	for tag := range strings.FieldsSeq("good link missing other pipe short wrong wrong-manifest") {

@@ -89,6 +89,8 @@ func New() *cobra.Command {
 		"date each tag by its image's creation time; use this if the files have lost their timestamps")
 	flags.BoolVar(&o.copy.AnyOrder, "any-order", false,
 		"import an incremental bundle even if the previous one wasn't imported")
+	flags.BoolVar(&o.copy.ShareLayers, "share-layers", false,
+		"let an incremental bundle that you trust take layers from repositories that have other readers")
 	flags.StringVar(&o.translateTo, "translate", "",
 		"write Harbor's projects, accounts and rules into the new `DIRECTORY`, as files for pier apply")
 	cli.MarkFlagProvisional(cmd, "translate")

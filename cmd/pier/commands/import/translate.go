@@ -15,7 +15,9 @@ import (
 
 // translate runs `pier import --translate`.
 func (o *importOptions) translate(source string) error {
-	copyFlags := []string{"as", "full-names", "dry-run", "skip-untagged", "replace", "by-creation", "any-order", "digests"}
+	copyFlags := []string{
+		"as", "full-names", "dry-run", "skip-untagged", "replace", "by-creation", "any-order", "share-layers", "digests",
+	}
 	isMisused := len(o.copy.Patterns) > 0 || slices.ContainsFunc(copyFlags, o.Cmd.Flags().Changed)
 	if isMisused || !transfer.IsRegistry(source) {
 		return cli.UsageError("--translate reads all projects and copies no images; give only Harbor's URL and credentials")
