@@ -103,6 +103,18 @@ func (c *Catalog) Lookup(ref Reference) (digest.Digest, error) {
 	return ref.digestIn(c.state)
 }
 
+// Has reports whether a reference of the form REPOSITORY:TAG or REPOSITORY@DIGEST names an image. The answer is true if
+// the state can't be read.
+func (c *Catalog) Has(reference string) bool {
+	ref, err := parseReference(reference)
+	if err != nil {
+		return false
+	}
+
+	_, err = c.Lookup(ref)
+	return !IsUnknown(err)
+}
+
 // Names returns up to 100 tags of an image, the most specific first: 1.2.3 comes before 1.2, which comes before latest.
 // Tags that are named after a digest come last. Names returns nil if the tags can't be read.
 func (c *Catalog) Names(repo oci.Repo, d digest.Digest) []string {

@@ -56,6 +56,11 @@ func (u inUse) describe(list images.InUseList) client.InUseList {
 	return described
 }
 
+// publicRegistries are well-known hosts that can't be names of this registry.
+var publicRegistries = []string{
+	"docker.io", "index.docker.io", "gcr.io", "ghcr.io", "mcr.microsoft.com", "public.ecr.aws", "quay.io", "registry.k8s.io",
+}
+
 // inUseNeedsLogin tells an anonymous caller what a result leaves out.
 const inUseNeedsLogin = "log in to see which images are in use"
 
@@ -114,7 +119,7 @@ func (u inUse) parseReport(s *httpguard.Session, in client.InUseRequest) (images
 	}
 	s.Request.Object.Target = report.Name
 
-	report.Images = slices.Concat(in.Images, u.mirroredNames(in.External))
+	report.Images = slices.Concat(in.Images, u.localNames(s, in.External))
 	if len(report.Images) > images.MaxInUse {
 		return images.InUseReport{}, images.ErrListTooLarge
 	}
@@ -157,9 +162,10 @@ func (u inUse) describeReported(list images.InUseList, skipped []string) client.
 	return described
 }
 
-// mirroredNames translates references to other registries into the names that a pull through the mirror would use. It
-// leaves out the references that no upstream serves.
-func (u inUse) mirroredNames(external []string) []string {
+// localNames translates references with other hosts into the names that a pull through the mirror would use. A host
+// that no upstream serves may be another name of this registry, so its images count if they exist here. Keeping an
+// image too long is the safe error.
+func (u inUse) localNames(s *httpguard.Session, external []string) []string {
 	upstreams := u.mirror.Upstreams()
 
 	var names []string
@@ -177,6 +183,8 @@ func (u inUse) mirroredNames(external []string) []string {
 
 		if mirrored, ok := upstreams.Resolve(host, repo); ok {
 			names = append(names, string(mirrored)+name[repoEnd:])
+		} else if !slices.Contains(publicRegistries, host) && s.MayReport(repo) && u.images.Catalog.Has(name) {
+			names = append(names, name)
 		}
 	}
 	return names

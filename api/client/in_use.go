@@ -15,7 +15,8 @@ type InUseRequest struct {
 	// host.
 	Images []string `json:"images" api:"optional"`
 	// External lists references that begin with another registry's host, such as `docker.io/library/nginx:1`. Those
-	// that an upstream serves count as the mirrored image, and the others are ignored.
+	// that an upstream serves count as the mirrored image. The others count if this registry has an image of that
+	// name, unless their host is a well-known public registry.
 	External []string `json:"external,omitempty"`
 }
 

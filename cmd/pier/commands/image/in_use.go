@@ -50,8 +50,8 @@ func newInUseSet(s *cli.Session) *cobra.Command {
 		Use:   "set",
 		Short: "Replace your list of the images that are in use",
 		Long: "The command reads either the JSON output of kubectl or one image name per line from standard input.\n" +
-			"An image counts only if its name has the host of this registry or of an upstream, and you have the\n" +
-			"report permission on it.\n\n" +
+			"An image counts if you have the report permission on it. An image with an unknown host counts if this\n" +
+			"registry has an image of that name.\n\n" +
 			"A list never expires. If the new list is empty, incomplete or too large, it is rejected and the\n" +
 			"previous list remains in effect.",
 		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs,jobs -A -o json | pier image in-use set\n" +
@@ -84,10 +84,6 @@ func setInUse(s *cli.Session, name string, hosts []string, inCluster bool) error
 	}
 	request.Name = name
 
-	if len(request.Images) == 0 {
-		warnOfUnknownHosts(s, running)
-	}
-
 	call := client.SetInUse
 	if s.DryRun {
 		call = client.TestInUse
@@ -96,7 +92,8 @@ func setInUse(s *cli.Session, name string, hosts []string, inCluster bool) error
 	list, err := s.Call(call, request)
 	if len(request.Images) > 0 && len(request.External) > 0 && isTooLarge(err) {
 		// A mirrored image can be fetched again, so it must not cost the registry's own images their protection.
-		s.Warn("images that are named by an upstream's host are left out, because the list is too large")
+		s.Warn("images with other hosts are left out, because the list is too large; " +
+			"name each host of this registry with --host")
 		request.External = nil
 		list, err = s.Call(call, request)
 	}
@@ -122,23 +119,6 @@ func printReleased(w io.Writer, released []string) {
 // isTooLarge reports whether the node has refused a report because of its size.
 func isTooLarge(err error) bool {
 	return client.StatusOf(err) == http.StatusRequestEntityTooLarge
-}
-
-// warnOfUnknownHosts suggests --host for a report in which no image has this registry's host.
-func warnOfUnknownHosts(s *cli.Session, running workloads.Images) {
-	var hosts []string
-	for img := range running {
-		if img.Host != workloads.DefaultHost {
-			hosts = append(hosts, img.Host)
-		}
-	}
-	if len(hosts) == 0 {
-		return
-	}
-
-	slices.Sort(hosts)
-	s.Warn("no image has this registry's host, so only mirrored images count; " +
-		"if one of these hosts is this registry, name it with --host: " + firstNames(slices.Compact(hosts)))
 }
 
 func printInUseSummary(w io.Writer, l client.InUseList) {
