@@ -80,6 +80,9 @@ func changePolicy(s *cli.Session, change client.PolicyTest, verb string) error {
 		printPolicyEffect(w, change.Pattern, result)
 	})
 
+	if keepsOnlyByName(result) {
+		s.Warn(keepTagsHint)
+	}
 	warnOfRetention(s.Cmd, result)
 	return err
 }
@@ -104,9 +107,23 @@ func previewPolicy(s *cli.Session, change client.PolicyTest) (client.PolicyEffec
 	return effect, change.CheckSwitchedOff(effect.Policies...)
 }
 
+const keepTagsHint = "--keep-tags lets retention delete all other tags; --immutable only protects tags"
+
+// keepsOnlyByName reports whether a change begins a retention that deletes even a tag that has just been pushed.
+func keepsOnlyByName(effect client.PolicyEffect) bool {
+	isKeepTags := func(rule client.Rule) bool { return rule.Name == "keep-tags" }
+	keepsOthers := func(rule client.Rule) bool { return slices.Contains(client.KeepNames, rule.Name) && !isKeepTags(rule) }
+
+	isNew := slices.ContainsFunc(effect.Began, isKeepTags) && !slices.ContainsFunc(effect.Ended, isKeepTags)
+	return isNew && !slices.ContainsFunc(client.RulesOf(effect.Policies...), keepsOthers)
+}
+
 // effectOfPolicy turns the preview of a request into a question, unless the change is harmless.
 func effectOfPolicy(request client.Policy, preview client.PolicyEffect) cli.Effect {
 	if !preview.NeedsConfirmation() {
+		if keepsOnlyByName(preview) {
+			return cli.Effect{Summary: keepTagsHint, Question: "Change the policy?", OnlyAtTerminal: true}
+		}
 		return cli.Effect{}
 	}
 
@@ -124,7 +141,7 @@ func effectOfPolicy(request client.Policy, preview client.PolicyEffect) cli.Effe
 
 	var summary []string
 	if len(request.KeepTags) > 0 {
-		summary = append(summary, "--keep-tags lets retention delete all other tags; --immutable only protects tags")
+		summary = append(summary, keepTagsHint)
 	}
 	if preview.Deletes > 0 || preview.Incomplete {
 		summary = append(summary, describeDeletions(preview)+" would be deleted")
