@@ -208,6 +208,11 @@ func (m *Manifests) parse(ctx context.Context, caller propose.Caller, push Push)
 		return oci.Parsed{}, err
 	}
 
+	// A copy must arrive as complete as its source has it.
+	if !push.Copy {
+		parsed.RequireListedBlobs(push.Body)
+	}
+
 	parsed.Annotations = nil // Annotations can be large, and the rest of the push doesn't need them.
 	return parsed, nil
 }

@@ -121,6 +121,28 @@ func TestPushReplicatesForeignLayersAndBlobsOfUnknownManifests(t *testing.T) {
 	})
 }
 
+// `pier storage gc --now` may have removed the layer since its upload.
+func TestUnknownManifestNeedsTheBlobsThatItLists(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const mediaType = "application/vnd.example.unknown.v1+json"
+		x := harness.Start(t, 1).Nodes[0]
+
+		for fields, status := range map[string]int{
+			`"blobs":[{"mediaType":"x","digest":%q,"size":1}]`:                       400,
+			`"layers":[{"mediaType":"x","digest":%q,"size":1}]`:                      400,
+			`"config":{"mediaType":"x","digest":%q,"size":1}`:                        400,
+			`"blobs":[{"mediaType":"x","digest":%q,"size":1,"urls":["https://a/"]}]`: 201,
+			`"layers":[%q]`:  201,
+			`"builtFrom":%q`: 201,
+		} {
+			body := fmt.Appendf(nil, `{"mediaType":%q,`+fields+`}`, mediaType, digest.FromString("gone"))
+			if _, _, err := x.Want(status, "PUT", "/v2/team/app/manifests/1", body, "Content-Type", mediaType); err != nil {
+				t.Errorf("push a manifest with %s: %v", fields, err)
+			}
+		}
+	})
+}
+
 // The write quorum must be computed from all cluster members, including those that have no node record in the
 // replicated state yet. Otherwise a new cluster would acknowledge its first pushes with a single replica.
 func TestWriteQuorumCountsMembersWithoutARecord(t *testing.T) {
