@@ -68,7 +68,7 @@ func (a *Accounts) ProviderSettings(
 		in.Provider = kept
 	}
 
-	if err := sso.Check(in.Provider); err != nil {
+	if err := errors.Join(sso.Check(in.Provider), sso.CheckAdmission(in.Provider)); err != nil {
 		return client.Provider{}, invalid(err)
 	}
 	return in.Provider, nil
