@@ -335,6 +335,30 @@ func TestRemovedUsersLoseAccess(t *testing.T) {
 	})
 }
 
+func TestBrowserSessionEndsWithTheDirectoryAccount(t *testing.T) {
+	t.Parallel()
+
+	g := startRegistry(t)
+	x := g.Nodes[0]
+	browser := x.Over(&http.Client{CheckRedirect: func(*http.Request, []*http.Request) error {
+		return http.ErrUseLastResponse
+	}})
+
+	form := url.Values{"name": {"alice"}, "password": {secretOf("alice")}}
+	_, login, err := browser.Want(303, "POST", "/-/login", []byte(form.Encode()),
+		"Content-Type", "application/x-www-form-urlencoded")
+	g.Must(err)
+	cookie := "pier=" + login.Cookies()[0].Value
+
+	_, _, err = browser.Want(200, "GET", "/team/app", nil, "Cookie", cookie)
+	g.Must(err)
+
+	g.dir.Set("uid=alice,"+People, "employeeType", "disabled")
+	g.ahead.Add(int64(time.Minute))
+	_, _, err = browser.Want(401, "GET", "/team/app", nil, "Cookie", cookie)
+	g.Must(err)
+}
+
 // While the LDAP server is down or hangs, requests with tokens and requests by local users stay fast. Logins of LDAP
 // users get status 503.
 func TestOutageAffectsOnlyDirectoryLogins(t *testing.T) {
