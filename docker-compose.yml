@@ -24,7 +24,7 @@ x-node: &node
 
 x-environment: &environment
   PIER_JOIN: node1:7000,node2:7000,node3:7000
-  PIER_OPEN: "true" # set to "false" after the first `pier user add`; the ports below are for this machine only
+  PIER_OPEN: "true" # lets everyone push, which suits the ports below, because only this machine reaches them
   PIER_BOOTSTRAP_EXPECT: "3"
   PIER_CLUSTER_SECRET_FILE: /secret/cluster.secret
 

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -228,8 +229,28 @@ func (a *API) serveRelayed(w http.ResponseWriter, r *http.Request) error {
 	return err
 }
 
+// Routes returns the sorted routes of Handler in the form "METHOD PATH", so that tests can cover all of them. A path
+// may contain the placeholders of its router.
+func (a *API) Routes() []string {
+	routes := registry.Routes()
+	if a.ui != nil {
+		routes = append(routes, a.ui.Routes()...)
+	}
+
+	// Walk fails only if its function does.
+	_ = chi.Walk(a.router(false), func(method, path string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
+		if !isRegistryPath(path) {
+			routes = append(routes, method+" "+path)
+		}
+		return nil
+	})
+
+	slices.Sort(routes)
+	return routes
+}
+
 // router maps all paths to their handlers and middleware. operator is true for the control socket.
-func (a *API) router(operator bool) http.Handler {
+func (a *API) router(operator bool) chi.Router {
 	r := chi.NewRouter()
 
 	track := func(next http.Handler) http.Handler { return a.track(operator, next) }

@@ -25,7 +25,7 @@ import (
 	"pier/test/kit/bubble"
 )
 
-// /metrics requires pull on `**`, except for requests from the node's own machine.
+// /metrics requires pull on `**`, even for requests from the node's own machine.
 func TestMetricsRequirePull(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		open := false
@@ -36,9 +36,8 @@ func TestMetricsRequirePull(t *testing.T) {
 		f.User("prometheus", "pull:**")
 		f.User("alice", "pull:team/**")
 
-		// Without this header, a request counts as coming from the node's own machine.
 		const proxied = "X-Forwarded-For: 192.0.2.1"
-		f.Want(f.Do("GET", "/metrics", nil), 200, "")
+		f.Want(f.Do("GET", "/metrics", nil), 401, apierr.Unauthorized)
 		f.WantHeader(f.Want(f.Do("GET", "/metrics", nil, proxied), 401, apierr.Unauthorized),
 			`WWW-Authenticate: Basic realm="pier"`)
 		f.Want(f.Do("HEAD", "/metrics", nil, proxied), 401, apierr.Unauthorized)
@@ -311,8 +310,10 @@ func TestOnlySessionsPropose(t *testing.T) {
 	nested, _ := filepath.Glob("*/*/*.go") // Glob fails only for an invalid pattern.
 	files = append(files, nested...)
 
-	// These files may propose commands directly. The last two don't act on behalf of a request.
-	allowed := []string{"access/httpguard/log.go", "access/httpguard/admin_user_setting.go", "certs/acme.go"}
+	// These files may propose commands directly. Only the first acts on behalf of a request.
+	allowed := []string{
+		"access/httpguard/log.go", "access/httpguard/admin_user_setting.go", "certs/acme.go", "admin/namespaces_resets.go",
+	}
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {

@@ -62,11 +62,11 @@ func (a *API) mayForward(r *http.Request, target model.NodeID) bool {
 	return r.URL.Path != client.Prefix+client.LeaveCluster.Path && r.URL.Path != client.Prefix+client.JoinCluster.Path
 }
 
-// requiresLogin reports whether this node keeps strangers out. Until the registry has a user, that depends on each
-// node's own settings.
-func (a *API) requiresLogin() bool {
+// requiresLogin reports whether this node keeps out a stranger who sends r. Until the registry has a user, that depends
+// on each node's own settings.
+func (a *API) requiresLogin(r *http.Request) bool {
 	snapshot, err := a.access.Snapshot()
-	return err != nil || a.access.IsClosed(snapshot.Stored)
+	return err != nil || !a.access.AdmitsStranger(snapshot.Stored, r)
 }
 
 // isOldNode reports whether a member last started with a version that doesn't accept forwarded requests.
@@ -140,7 +140,7 @@ func (a *API) rewriteForPeer(p *httputil.ProxyRequest, target model.NodeID, requ
 		TLS:        p.In.TLS != nil,
 		MirrorPort: registry.IsOnMirrorPort(p.In.Context()),
 
-		RequiresLogin: a.requiresLogin(),
+		RequiresLogin: a.requiresLogin(p.In),
 	}
 	if conn.TLS {
 		for _, cert := range p.In.TLS.PeerCertificates {
@@ -186,7 +186,7 @@ func (a *API) serveForwarded() http.Handler {
 		switch {
 		case err != nil:
 			apierr.New(http.StatusBadRequest, apierr.Invalid, "read the header %s: %v", headerConnection, err).Write(w)
-		case conn.RequiresLogin && !a.requiresLogin():
+		case conn.RequiresLogin && !a.requiresLogin(r):
 			apierr.From(errForwardedToOpenNode).Write(w)
 		default:
 			public.ServeHTTP(w, r)

@@ -3,14 +3,12 @@ package api
 import (
 	"context"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
-	dto "github.com/prometheus/client_model/go"
 
 	"pier/api/access/auth"
 	"pier/api/access/httpguard"
@@ -196,22 +194,10 @@ func resultOf(info *request.Info) string {
 
 // getMetrics serves /metrics to authorized clients.
 func (a *API) getMetrics(w http.ResponseWriter, r *http.Request) error {
-	seesInUse, err := a.authorizeMetrics(request.Of(w), r)
-	if err != nil {
+	if err := a.authorizeMetrics(request.Of(w), r); err != nil {
 		return err
 	}
-	if !seesInUse {
-		return sendMetrics(w, r, without(a.metrics.registry, criticalInUseMetric))
-	}
 	return sendMetrics(w, r, a.metrics.registry)
-}
-
-// without returns a gatherer that omits the metric with the given name.
-func without(all prometheus.Gatherer, name string) prometheus.GathererFunc {
-	return func() ([]*dto.MetricFamily, error) {
-		families, err := all.Gather()
-		return slices.DeleteFunc(families, func(family *dto.MetricFamily) bool { return family.GetName() == name }), err
-	}
 }
 
 // sendMetrics responds with metrics, without checking any permissions.
@@ -222,28 +208,30 @@ func sendMetrics(w http.ResponseWriter, r *http.Request, metrics prometheus.Gath
 	return nil
 }
 
-// authorizeMetrics decides whether a client may read the metrics. Unless they are public, the client must be on this
-// machine, or have permission to monitor the cluster or to pull every repository. seesInUse is false for a stranger who
-// qualifies only because all repositories are public.
-func (a *API) authorizeMetrics(info *request.Info, r *http.Request) (seesInUse bool, err error) {
+// authorizeMetrics decides whether a client may read the metrics. Unless they are public or the registry is open, the
+// client must log in, and have permission to monitor the cluster or to pull every repository. A loopback address proves
+// nothing, because it may belong to a proxy.
+func (a *API) authorizeMetrics(info *request.Info, r *http.Request) error {
 	if a.cfg.MetricsPublic || info.Operator() {
-		return true, nil
-	}
-	if httpguard.IsLocal(r) && a.access.CheckHost(r) == nil {
-		return true, nil
+		return nil
 	}
 
 	// A node with a damaged state isn't ready, but its metrics must still raise the alert.
 	if err := a.checkReady(); err != nil && a.state.Damage() == nil {
-		return false, &model.UnavailableError{Reason: err.Error(), Err: err}
+		return &model.UnavailableError{Reason: err.Error(), Err: err}
 	}
 
 	permission := httpguard.Permission{Need: httpguard.PullAll}
 	s, err := a.access.Authorize(info, r, permission)
 	if err != nil {
-		return false, a.access.Challenge(r, err, permission)
+		return a.access.Challenge(r, err, permission)
 	}
-	return s.SeesInUse(), nil
+
+	// Making all repositories public doesn't publish the metrics.
+	if !s.Caller().IsLoggedIn() && a.requiresLogin(r) {
+		return a.access.Challenge(r, httpguard.ErrLogin, permission)
+	}
+	return nil
 }
 
 // poolCollector exports the usage of one of the pools that limit clients. name becomes the value of the "pool" label.

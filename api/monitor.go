@@ -16,6 +16,8 @@ const (
 	// checkInterval is the pause between two runs of the `pier doctor` checks in the background. It is also how often
 	// the disk usage is recorded.
 	checkInterval = time.Minute
+	// resetsRetryInterval is the pause between the attempts of addMissingResets.
+	resetsRetryInterval = 5 * time.Second
 	// monitorConnections is the connection limit of the port that serves only metrics and health probes.
 	monitorConnections = 32
 	// maxMonitorOverflow caps the overflow pool of that port, which uses the file descriptors that the node has reserved.
@@ -62,9 +64,18 @@ func (a *API) Run(ctx context.Context) error {
 	workers.Go(func() { _ = a.access.Renewals.Run(ctx) })
 	workers.Go(func() { a.metrics.status.run(ctx) })
 	workers.Go(func() { a.recordHistory(ctx) })
+	workers.Go(func() { a.addMissingResets(ctx) })
 	a.refreshFindings(ctx)
 
 	return nil
+}
+
+// addMissingResets runs Admin.AddMissingResets once the node is ready, and until it succeeds. Every node does so when it
+// starts, so the last node of a rolling upgrade covers all that the previous version has done.
+func (a *API) addMissingResets(ctx context.Context) {
+	_ = wait.Retry(ctx, resetsRetryInterval, func() bool {
+		return a.checkIntact() == nil && a.admin.AddMissingResets(ctx) == nil
+	})
 }
 
 // ReportRobotUses replicates the uses of robots that Run hasn't reported yet. Call it before the node stops. It returns

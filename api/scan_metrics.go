@@ -7,9 +7,6 @@ import (
 	"pier/images/report"
 )
 
-// criticalInUseMetric is the only metric that strangers must not see, although they may read the others.
-const criticalInUseMetric = "pier_scan_critical_images_in_use"
-
 // scanCollector counts the vulnerable images, and shows whether `pier scan run` keeps up on registries that use it. It
 // exports no names, because the metrics may be public.
 func scanCollector(findings *overview.Overview) collectorFunc {

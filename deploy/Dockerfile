@@ -25,8 +25,6 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certifica
 COPY --from=build --chown=65532:65532 /out/root/ /
 COPY --from=build /out/pier /pier
 ENV PATH=/ TMPDIR=/data PIER_DATA_DIR=/data PIER_LISTEN=0.0.0.0:5000 PIER_CLUSTER_LISTEN=0.0.0.0:7000
-# The published ports decide who can reach the registry. Adding the first user makes it require authentication.
-ENV PIER_OPEN=true
 # This makes `pier backup create` refuse a directory that would be lost with the container.
 ENV IN_PIER_IMAGE=true
 USER 65532:65532

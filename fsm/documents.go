@@ -72,6 +72,8 @@ const (
 	KindRobotLogin = "robot-login"
 	// KindRobotUse holds the time at which a robot last authenticated. The document is named after the robot.
 	KindRobotUse = "robot-use"
+	// KindNamespaceReset holds a NamespaceReset.
+	KindNamespaceReset = "namespace-reset"
 	// KindRotation records the progress of rotating the cluster secret.
 	KindRotation = "rotation"
 )

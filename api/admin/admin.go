@@ -230,10 +230,16 @@ func (a *Admin) Route(router chi.Router) {
 //go:embed openapi.json
 var OpenAPI string
 
-// openAPIRoute serves the OpenAPI document. It needs no authentication, since it reveals nothing about this registry.
+// openAPIRoute serves the OpenAPI document. It needs a login, because it tells which version of Pier is running.
 func openAPIRoute() route {
-	serve := func(_ *Admin, w http.ResponseWriter, _ *http.Request) error {
-		request.Of(w).Object.Action = client.Prefix + client.PathOpenAPI
+	serve := func(a *Admin, w http.ResponseWriter, r *http.Request) error {
+		info := request.Of(w)
+		info.Object.Action = client.Prefix + client.PathOpenAPI
+
+		required := httpguard.Permission{Need: needs[client.LoggedIn]}
+		if _, err := a.access.Authorize(info, r, required); err != nil {
+			return a.access.Challenge(r, err, required)
+		}
 		return request.WriteBody(w, "application/json", []byte(OpenAPI))
 	}
 	return route{method: http.MethodGet, path: client.PathOpenAPI, serve: serve}

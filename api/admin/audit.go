@@ -55,7 +55,16 @@ func (l auditLog) readOwn(r *http.Request) (client.AuditPage, error) {
 	if err := decode(data, &in); err != nil {
 		return client.AuditPage{}, err
 	}
-	return l.own.Read(in)
+	return l.read(in)
+}
+
+// read returns a page of this node's audit log.
+func (l auditLog) read(in client.AuditRequest) (client.AuditPage, error) {
+	resets, err := audit.ReadResets(l.state, in)
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+	return l.own.Read(in, resets)
 }
 
 // readAll merges the audit logs of all nodes into one page. Nodes that don't respond are listed as unreachable.
@@ -79,7 +88,7 @@ func (l auditLog) readAll(ctx context.Context, s *httpguard.Session, in client.A
 	}
 	defer reserved.Release()
 
-	own, err := l.own.Read(in)
+	own, err := l.read(in)
 	if err != nil {
 		return own, err
 	}

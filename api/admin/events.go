@@ -22,6 +22,7 @@ import (
 	"pier/images/webhook"
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/oci"
 	"pier/internal/units"
 )
 
@@ -174,12 +175,17 @@ func (r *eventReader) next() (client.Events, error) {
 		return client.Events{}, errGone("is too old", r.prefix, oldest)
 	}
 
+	teams, err := readEarlierTeams(r.state, r.caller, batch)
+	if err != nil {
+		return client.Events{}, err
+	}
+
 	matching := []client.Event{}
 	for _, event := range batch {
 		r.after = event.Sequence
 
 		event, hasNews := event.For("")
-		redacted, visible := r.redact(event)
+		redacted, visible := r.redact(event, teams)
 		if hasNews && visible && r.filter.Matches(redacted) {
 			matching = append(matching, clientEvent(r.cursor(), redacted))
 		}
@@ -250,8 +256,8 @@ func (r *eventReader) cursor() string {
 //
 // Seeing the digest of a replaced or deleted image requires the push permission, because a client that knows the digest
 // can still pull the image. The same rule applies to a tag's history.
-func (r *eventReader) redact(e fsm.Event) (_ fsm.Event, visible bool) {
-	e, visible = e.Restrict(r.caller.MayPull)
+func (r *eventReader) redact(e fsm.Event, teams earlierTeams) (_ fsm.Event, visible bool) {
+	e, visible = e.Restrict(func(repo oci.Repo) bool { return r.caller.MayPull(repo) && !teams.hide(repo, e) })
 	if e.Repo == "" {
 		return e, visible // A rename is still shown if the caller may see the new name.
 	}

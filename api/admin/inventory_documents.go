@@ -60,6 +60,7 @@ var documentClasses = map[string]documentClass{
 	fsm.KindLogouts:        {}, // The record only ends sessions.
 	fsm.KindStanding:       {}, // The record admits nobody without a session or a personal token.
 	fsm.KindRenewal:        {}, // Replacing the provider's client makes the refresh tokens useless.
+	fsm.KindNamespaceReset: {}, // The record only hides older records.
 	fsm.KindRobotLogin:     {}, // addAccess shows the login with the robot.
 	fsm.KindRobotNamespace: {}, // addAccess shows the namespace with the robot.
 	fsm.KindDelegated:      {}, // addAccess shows the marker with the grant.

@@ -304,7 +304,7 @@ func (g *generator) otherOperations() map[string]object {
 	checksum := object{client.HeaderChecksum: object{"description": "The SHA-256 of the body in hex.", "schema": text}}
 	return map[string]object{
 
-		client.PathOpenAPI: g.operation("GetOpenAPI", "Returns this document.", client.Public, nil,
+		client.PathOpenAPI: g.operation("GetOpenAPI", "Returns this document.", client.LoggedIn, nil,
 			object{"content": content("application/json", object{"type": "object"})}),
 		client.PathState: g.operation("ReadState", "Downloads a consistent copy of the cluster's state.", client.MayBackUp,
 			[]object{parameter("checksum", "query", "`crc32c` selects CRC-32C instead of SHA-256.", text)},

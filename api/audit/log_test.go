@@ -36,7 +36,7 @@ func openLog(dir string) *Log {
 // read returns the audit lines that a request selects, and the cursor from which the next request continues.
 func read(t testing.TB, l *Log, r client.AuditRequest) ([]client.AuditLine, string) {
 	t.Helper()
-	page, err := l.Read(r)
+	page, err := l.Read(r, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -308,7 +308,7 @@ func TestLogCanBePagedBackwardsAndFiltered(t *testing.T) {
 		}
 	}
 
-	if _, err := l.Read(client.AuditRequest{Only: "all"}); err == nil {
+	if _, err := l.Read(client.AuditRequest{Only: "all"}, nil); err == nil {
 		t.Error("Read accepted the invalid filter \"all\", want an error")
 	}
 }

@@ -40,6 +40,17 @@ func Merge(state *fsm.State, r client.AuditRequest, nodes []client.AuditPage) (c
 		return client.AuditPage{}, err
 	}
 
+	q.resets, err = ReadResets(state, r)
+	if err != nil {
+		return client.AuditPage{}, err
+	}
+
+	// A node that lags behind, or runs an older version, may not have known of a reset.
+	for i := range nodes {
+		isHidden := func(line client.AuditLine) bool { return q.isOfEarlierTeam(line, sourceNode) }
+		nodes[i].Lines = slices.DeleteFunc(nodes[i].Lines, isHidden)
+	}
+
 	records, err := readSource(state, sourceRecords, q, cursor)
 	if err != nil {
 		return client.AuditPage{}, err

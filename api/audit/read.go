@@ -55,6 +55,7 @@ type query struct {
 	until  uint64 // the highest sequence number to return
 
 	namespaces Namespaces
+	resets     Resets
 }
 
 // parse validates a request. If the request follows the log, parse also returns its cursor.
@@ -89,12 +90,13 @@ func parse(r client.AuditRequest) (q query, cursor position, err error) {
 // cursor has no entry for this node, following starts at the current end of the log.
 //
 // Read returns an *apierr.Error if the request is invalid, and also fails if the file can't be read.
-func (l *Log) Read(r client.AuditRequest) (client.AuditPage, error) {
+func (l *Log) Read(r client.AuditRequest, resets Resets) (client.AuditPage, error) {
 	page := client.AuditPage{Lines: []client.AuditLine{}}
 	q, cursor, err := parse(r)
 	if err != nil {
 		return page, err
 	}
+	q.resets = resets
 
 	// Lines that are written from now on belong to the next page.
 	q.until = l.last.Load()
@@ -285,7 +287,7 @@ func (q query) excludesAllBefore(line client.AuditLine) bool {
 // selects reports whether a line passes the query's filters, apart from the filter for its kind.
 func (q query) selects(line client.AuditLine) bool {
 	inSequence := line.Seq <= q.until && (!q.follow || line.Seq > q.after)
-	return inSequence && q.matches(line)
+	return inSequence && q.matches(line) && !q.isOfEarlierTeam(line, sourceNode)
 }
 
 // matches is like selects, but ignores the sequence number. It applies the filters to the redacted line, so that they

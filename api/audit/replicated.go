@@ -31,8 +31,9 @@ const (
 // collector gathers one page from a replicated source.
 type collector struct {
 	query
-	page client.AuditPage
-	size int
+	source string
+	page   client.AuditPage
+	size   int
 }
 
 // add considers a line for the page, and reports whether the scan should continue.
@@ -43,7 +44,7 @@ func (c *collector) add(line client.AuditLine) bool {
 	}
 
 	isWantedKind := c.Only == "" || c.Only == kindNames[lineKind]
-	if !isWantedKind || !c.matches(line) {
+	if !isWantedKind || !c.matches(line) || c.isOfEarlierTeam(line, c.source) {
 		return true
 	}
 
@@ -60,7 +61,7 @@ func (c *collector) add(line client.AuditLine) bool {
 
 // readSource returns the page of sourceRecords or sourceEvents.
 func readSource(state *fsm.State, source string, q query, cursor position) (client.AuditPage, error) {
-	c := collector{query: q}
+	c := collector{query: q, source: source}
 	after, isKnown := cursor[source]
 	scan := fsm.Scan{Backward: !q.follow, After: after}
 

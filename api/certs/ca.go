@@ -152,7 +152,7 @@ func authorityKey(seed []byte) (*ecdsa.PrivateKey, error) {
 	return nil, errors.New("can't derive the CA key from the cluster secret")
 }
 
-// PEM returns the CA certificate in PEM format, for clients to add to their trust store.
+// PEM returns the CA certificate in PEM format, for clients to trust for the registry's name.
 func (a *CA) PEM() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: a.cert.Raw})
 }

@@ -3,6 +3,8 @@ package registry
 import (
 	"net/http"
 
+	"github.com/opencontainers/go-digest"
+
 	"pier/api/access/httpguard"
 	"pier/internal/oci"
 )
@@ -16,6 +18,18 @@ type endpoint struct {
 // handler serves an authorized request. rt is the parsed path, and s is the caller's session. To fail, a handler
 // returns an error and leaves it to the middleware to write the error response.
 type handler func(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session) error
+
+// Routes returns the method and an example of the path of each endpoint, such as "GET /v2/app/tags/list".
+func Routes() []string {
+	var routes []string
+	for k, methods := range new(base).endpoints() {
+		example := route{kind: k, repo: "app", digest: digest.FromString(""), owner: "node", upload: "upload"}
+		for method := range methods {
+			routes = append(routes, method+" "+example.path())
+		}
+	}
+	return routes
+}
 
 // endpoints returns the routing table, which is indexed by the kind of route and then by the HTTP method.
 func (h *base) endpoints() map[kind]map[string]endpoint {

@@ -126,13 +126,9 @@ func (p fileDownloads) route() {
 
 // serve authorizes and sends a download. A failure leads to an error page, unless the response has already begun.
 func (p fileDownloads) serve(w http.ResponseWriter, r *http.Request) error {
-	need, parseErr := needsForPath(r)
-	s, err := p.access.AuthorizePage(request.Of(w), r, need)
+	s, need, err := p.admit(w, r, needsForPath)
 	if err != nil {
 		return p.fail(w, r, s, err)
-	}
-	if parseErr != nil {
-		return p.fail(w, r, s, parseErr)
 	}
 
 	err = p.download(w, r, s, need.Repo)

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"pier/api/access/auth"
 	"pier/api/access/httpguard"
 	"pier/api/ui/html"
 	"pier/images/inspect"
@@ -98,10 +97,6 @@ func namespaceTotals(view *overview.SecurityView) []html.NamespaceTotal {
 func (p securityPages) view(
 	ctx context.Context, s *httpguard.Session, pattern string,
 ) (*overview.SecurityView, html.SecurityScope, error) {
-	if s.Caller().Kind == auth.KindAnonymous && len(s.PullPrefixes()) == 0 {
-		return nil, html.SecurityScope{}, httpguard.ErrLogin
-	}
-
 	view, err := p.cfg.Overview.View(ctx, s, pattern)
 	if err != nil {
 		return nil, html.SecurityScope{}, err

@@ -6,7 +6,6 @@ import (
 	"net/url"
 	"slices"
 
-	"pier/api/access/auth"
 	"pier/api/access/httpguard"
 	"pier/api/admin"
 	"pier/api/client"
@@ -28,10 +27,6 @@ func (p trashPage) route() {
 
 // list shows what was deleted in the repositories that the visitor may push to.
 func (p trashPage) list(r *http.Request, s *httpguard.Session) (html.Body, error) {
-	if s.Caller().Kind == auth.KindAnonymous && !p.access.HasPublic() {
-		return nil, httpguard.ErrLogin
-	}
-
 	query := r.URL.Query()
 	req := client.TrashRequest{Pattern: query.Get("pattern"), Tag: query.Get("tags"), After: query.Get("after")}
 	trash, err := p.deletedSince(s.Request, r, req, query.Get("since"))

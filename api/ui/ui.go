@@ -66,7 +66,7 @@ type UI struct {
 	access  *httpguard.Control
 	admin   *admin.Admin
 	views   *html.Renderer
-	mux     *http.ServeMux
+	mux     *router
 	health  healthCache
 
 	// renderSlots enforces MaxPages.
@@ -89,7 +89,7 @@ func New(cfg Config, control *httpguard.Control, calls *admin.Admin) (*UI, error
 		access:      control,
 		admin:       calls,
 		views:       views,
-		mux:         http.NewServeMux(),
+		mux:         &router{},
 		renderSlots: limits.Pool{Size: MaxPages, Queue: maxWaiting, Wait: maxWait},
 	}
 	p.routeAll()
@@ -98,14 +98,14 @@ func New(cfg Config, control *httpguard.Control, calls *admin.Admin) (*UI, error
 
 // routeAll registers the handlers of all assets, pages and forms.
 func (p *UI) routeAll() {
-	p.mux.HandleFunc("GET "+html.Assets, func(w http.ResponseWriter, r *http.Request) {
+	p.mux.Handle("GET "+html.Assets, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		request.SendBuffered(w, func(w http.ResponseWriter) { p.views.ServeAsset(w, r) })
-	})
+	}))
 	p.mux.Handle("POST /-/preferences", p.form(func(w http.ResponseWriter, r *http.Request) error {
 		html.SetPreferences(w, r)
 		return nil
 	}))
-	p.mux.Handle("GET /-/", p.page(needs(httpguard.Login), func(*http.Request, *httpguard.Session) (html.Body, error) {
+	p.mux.Handle("GET /-/", p.page(needs(httpguard.Catalog), func(*http.Request, *httpguard.Session) (html.Body, error) {
 		return nil, apierr.New(http.StatusNotFound, apierr.Unsupported, "no such page")
 	}))
 	p.routeLogin()
@@ -183,13 +183,9 @@ type pageHandler struct{ http.Handler }
 // step fails, UI.fail responds.
 func (p *UI) page(required permission, show pageFunc) http.Handler {
 	return pageHandler{request.Handle(func(w http.ResponseWriter, r *http.Request) error {
-		need, parseErr := required(r)
-		s, err := p.access.AuthorizePage(request.Of(w), r, need)
+		s, _, err := p.admit(w, r, required)
 		if err != nil {
 			return p.fail(w, r, s, err)
-		}
-		if parseErr != nil {
-			return p.fail(w, r, s, parseErr)
 		}
 
 		page, err := p.render(w, r, s, show)
@@ -207,6 +203,26 @@ func (p *UI) page(required permission, show pageFunc) http.Handler {
 		}
 		return nil
 	})}
+}
+
+// admit authorizes a visitor, and returns the permission that it has checked. It returns the error of a malformed
+// request only to a visitor who may see it.
+func (p *UI) admit(
+	w http.ResponseWriter, r *http.Request, required permission,
+) (*httpguard.Session, httpguard.Permission, error) {
+	need, parseErr := required(r)
+	s, err := p.access.AuthorizePage(request.Of(w), r, need)
+	if err != nil {
+		return s, need, err
+	}
+
+	// Such a page shows what the visitor may pull, so it has nothing for strangers unless something is public.
+	isStranger := s.Caller().Kind == auth.KindAnonymous
+	if need.Need == httpguard.Catalog && isStranger && !p.access.HasPublic() {
+		return s, need, httpguard.ErrLogin
+	}
+
+	return s, need, parseErr
 }
 
 // render builds and renders a page while holding a render slot. The caller sends the page afterwards, so that a slow

@@ -30,7 +30,6 @@ func imageConfig() v1.Config {
 			"PIER_DATA_DIR=/data",
 			"PIER_LISTEN=0.0.0.0:5000",
 			"PIER_CLUSTER_LISTEN=0.0.0.0:7000",
-			"PIER_OPEN=true",
 			"IN_PIER_IMAGE=true",
 		},
 		User:         fmt.Sprintf("%d:%[1]d", imageUser),

@@ -66,6 +66,9 @@ func (n Namespace) Contains(nameOrPattern string) bool {
 	return ok && len(rest) > 1 && rest[0] == '/'
 }
 
+// Overlaps reports whether a repository can lie in both namespaces.
+func (n Namespace) Overlaps(other Namespace) bool { return n.Includes(other) || other.Includes(n) }
+
 // CheckWithin returns an error if a repository name or a pattern reaches outside the namespace.
 func (n Namespace) CheckWithin(patterns ...string) error {
 	for _, text := range patterns {

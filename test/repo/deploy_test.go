@@ -137,9 +137,8 @@ func TestKubernetesExampleCanStart(t *testing.T) {
 // TestKubernetesExampleHasValidSettings loads a node's settings from the environment that the pod pier-0 would have.
 func TestKubernetesExampleHasValidSettings(t *testing.T) {
 	env := []string{
-		// The container image sets these variables.
+		// The container image sets this variable.
 		"PIER_LISTEN=0.0.0.0:5000",
-		"PIER_OPEN=true",
 
 		// Kubernetes adds these variables for services named pier and pier-lb.
 		"PIER_SERVICE_HOST=10.96.0.7",

@@ -9,7 +9,7 @@ import (
 // The manual's test runs the recipe in the guide, so the README must have the same one.
 func TestReadmeHasTheDockerRecipeOfTheGuide(t *testing.T) {
 	recipeIn := func(page string) string {
-		recipe := regexp.MustCompile(`(?s)make image\n.*? pier\n` + "```")
+		recipe := regexp.MustCompile(`(?s)make image\n.*?` + "```")
 		return recipe.FindString(readFile(t, filepath.Join(moduleRoot(t), page)))
 	}
 

@@ -56,6 +56,10 @@ func (a *Accounts) AddGrant(ctx context.Context, s Session, in client.Grant) err
 		return invalid(err)
 	}
 
+	if err := a.resetNewNamespaces(ctx, s, g); err != nil {
+		return err
+	}
+
 	err = putGrant(ctx, s, in.Namespace, g)
 	if errors.Is(err, fsm.ErrPrincipalUnknown) {
 		return model.Blame("subject", a.errUnknownAccount(s, g.Subject))

@@ -11,7 +11,6 @@ import (
 	"pier/images"
 	"pier/images/propose"
 	"pier/internal/model"
-	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/units"
 )
@@ -94,21 +93,15 @@ var errNoNamespace = refuse(images.NotFound, "no such namespace; `pier namespace
 
 // planRemoval returns the entries to remove with a namespace, or errNoNamespace if there are none. The namespace needs
 // no owner, so that an interrupted removal can be finished.
-func (a *Accounts) planRemoval(ctx context.Context, s Session, text string) ([]namespaceEntry, error) {
-	name, err := pattern.ParseNamespace(text)
-	if err != nil {
-		return nil, invalid(err)
-	}
-
+func (a *Accounts) planRemoval(ctx context.Context, s Session, name pattern.Namespace) ([]namespaceEntry, error) {
 	if err := s.Wait(ctx, propose.Latest); err != nil {
 		return nil, err
 	}
 
-	repos, _, reposErr := a.state.Repositories(string(name)+"/", "", 1)
-	deleted, _, trashErr := a.state.DeletedRepositories(name.Pattern(), "", 1, func(oci.Repo) bool { return true })
+	repos, deleted, reposErr := a.firstRepositories(name)
 	entries, entriesErr := a.entriesOf(name)
 
-	switch err := errors.Join(reposErr, trashErr, entriesErr); {
+	switch err := errors.Join(reposErr, entriesErr); {
 	case err != nil:
 		return nil, err
 	case len(repos) > 0:
@@ -125,16 +118,26 @@ func (a *Accounts) planRemoval(ctx context.Context, s Session, text string) ([]n
 
 // PreviewNamespaceRemoval describes the entries that RemoveNamespace would remove.
 func (a *Accounts) PreviewNamespaceRemoval(ctx context.Context, s Session, in client.NameRequest) ([]string, error) {
-	entries, err := a.planRemoval(ctx, s, in.Name)
+	name, err := pattern.ParseNamespace(in.Name)
+	if err != nil {
+		return nil, invalid(err)
+	}
+
+	entries, err := a.planRemoval(ctx, s, name)
 	return convertAll(entries, func(entry namespaceEntry) string { return entry.description }), err
 }
 
 // RemoveNamespace works in passes until nothing is left, because owners can make changes until their grants are gone.
 func (a *Accounts) RemoveNamespace(ctx context.Context, s Session, in client.NameRequest) error {
+	name, err := pattern.ParseNamespace(in.Name)
+	if err != nil {
+		return invalid(err)
+	}
+
 	for pass := 0; ; pass++ {
-		entries, err := a.planRemoval(ctx, s, in.Name)
+		entries, err := a.planRemoval(ctx, s, name)
 		if pass > 0 && errors.Is(err, errNoNamespace) {
-			return nil
+			return a.reset(ctx, s, name)
 		}
 		if err != nil {
 			return err

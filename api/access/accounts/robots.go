@@ -93,6 +93,10 @@ func (a *Accounts) createRobot(
 		return err
 	}
 
+	if err := a.resetNewNamespaces(ctx, s, grants...); err != nil {
+		return err
+	}
+
 	if namespace == "" {
 		mayCreate := func(snapshot *Snapshot) error { return checkNewNamespace(s, snapshot, grants...) }
 		_, err = s.ProposeIf(ctx, fsm.PutPrincipal{Principal: *robot, Grants: grants}, mayCreate)

@@ -64,6 +64,10 @@ func (a *Accounts) createUser(
 		return nil, invalid(err)
 	}
 
+	if err := a.resetNewNamespaces(ctx, s, grant); err != nil {
+		return nil, err
+	}
+
 	mayCreate := func(snapshot *Snapshot) error { return checkNewNamespace(s, snapshot, grant) }
 	return s.ProposeIf(ctx, fsm.PutPrincipal{Principal: user, Grants: []fsm.Grant{grant}}, mayCreate)
 }

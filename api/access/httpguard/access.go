@@ -29,6 +29,11 @@ type Config struct {
 	ClientCerts *auth.ClientCertVerifier
 	// Closed requires authentication even before the first user has been added.
 	Closed bool
+	// LocalOnly says that nothing but its loopback address protects a node that isn't Closed. Until the first user has
+	// been added, such a node refuses the requests that a proxy has passed on.
+	LocalOnly bool
+	// FirstUserCommand is the command that refusals recommend for adding the first user. The default suits any node.
+	FirstUserCommand string
 	// TokenTTL is how long an access token is valid. The default is five minutes.
 	TokenTTL time.Duration
 	// Now returns the current time. The default is time.Now.
@@ -68,6 +73,9 @@ type Snapshot = accounts.Snapshot
 func New(cfg Config, state *fsm.State, log *propose.GuardedLog, logger *slog.Logger) *Control {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
+	}
+	if cfg.FirstUserCommand == "" {
+		cfg.FirstUserCommand = "pier user add admin"
 	}
 
 	providers := &sso.Providers{Dial: cfg.Dial, Outcomes: cfg.Outcomes}

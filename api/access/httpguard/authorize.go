@@ -96,6 +96,9 @@ func (c *Control) authorize(
 		s.caller = auth.AnonymousCaller()
 		info.Caller = s.caller
 
+		if !c.AdmitsStranger(snap.Stored, r) {
+			return nil, c.errNotLocal()
+		}
 		if p.Need.isAdministrative() {
 			return nil, errSocketOnly
 		}

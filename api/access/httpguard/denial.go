@@ -2,6 +2,7 @@ package httpguard
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -31,8 +32,8 @@ func (c *Control) NoUser() string {
 		return model.NotMigrated("").Error()
 	}
 
-	return "this registry is closed until it has a user: run `pier user add NAME` on a node, or start the node " +
-		"with --open (PIER_OPEN=true) to let everyone push and delete"
+	return fmt.Sprintf("this registry is closed until it has a user: run `%s` on its machine, and then log in",
+		c.FirstUserCommand)
 }
 
 // errSocketOnly is the error for an admin call that arrives over the network while access control is off.

@@ -91,6 +91,9 @@ func (c Connect) Image() string {
 	return c.Registry() + "/" + cmp.Or(c.Repository, "REPOSITORY") + ":test"
 }
 
+// WindowsFolder returns the name of the registry's folder in certs.d on Windows, where Docker omits the colons.
+func (c Connect) WindowsFolder() string { return strings.ReplaceAll(c.Registry(), ":", "") }
+
 // Word joins parts into one argument of a shell command. The only characters of a valid Host that need quotes are the
 // brackets of an IPv6 address.
 func (Connect) Word(parts ...string) string {

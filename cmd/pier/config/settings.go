@@ -144,7 +144,8 @@ func (c *Config) accessSection() Section {
 			{"control-socket", &c.ControlSocket, "accept commands from local users who can access the data directory"},
 		},
 		Note: "A registry that has never had a user still requires authentication if it listens on more than the\n" +
-			"loopback interface, or if `--public-url` or `--trusted-proxies` is set. Any node that runs with\n" +
+			"loopback interface, or if `--public-url` or `--trusted-proxies` is set. Otherwise, it serves only\n" +
+			"direct requests to `localhost` or a loopback address. Any node that runs with\n" +
 			"`--open` lets everyone use such a registry.\n\n" +
 			"The common name of a client certificate identifies the user or robot, so the CAs must issue each name\n" +
 			"only to its owner. If you disable the control socket, set `--admin-user` to create the first user.",

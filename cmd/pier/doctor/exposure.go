@@ -1,6 +1,8 @@
 package doctor
 
 import (
+	"fmt"
+
 	"pier/api/client"
 	"pier/cmd/pier/config"
 	"pier/fsm"
@@ -19,8 +21,8 @@ func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 	requiresLogin := access.RequiresAuthentication(cfg.StartsClosed())
 	if requiresLogin && access.Mode == fsm.AccessNew && cfg.Access.AdminUser == "" {
 		return "the registry is new and has no user, so this node refuses clients",
-			"run `pier user add NAME`, or restart it with --open to let everyone push and delete. If it had data " +
-				"before, check that the disk of its data directory is mounted"
+			fmt.Sprintf("run `%s`, or restart it with --open (PIER_OPEN=true) to let everyone push and delete. "+
+				"If it had data before, check that the disk of its data directory is mounted", config.FirstUserCommand())
 	}
 
 	if !cfg.IsReachable() {
@@ -61,12 +63,6 @@ func (d *Doctor) checkExposure() client.Finding {
 	problem, remedy := Exposure(d.Config, d.State)
 	if problem != "" {
 		return client.Warning(check, problem, remedy)
-	}
-
-	// Only the stored users keep such a node closed, and they are lost with its disk.
-	if d.Config.IsReachable() && !d.Config.StartsClosed() {
-		return client.Warning(check, "if this node lost its data, it would let everyone push and delete",
-			"turn off the setting open; in a container, set PIER_OPEN=false")
 	}
 
 	return client.Fine(check, "clients on other machines need TLS and a login")

@@ -114,7 +114,7 @@ func TestDoctorFindsProblems(t *testing.T) {
 	}
 }
 
-// The doctor warns about a registry without authentication, and about one that only its stored users keep closed.
+// The doctor warns about a registry without authentication, until it has a user.
 func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := startNode(t, func(cfg *config.Config) {
@@ -146,8 +146,8 @@ func TestDoctorWarnsOfOpenRegistry(t *testing.T) {
 			client.UserRequest{Name: "root", Password: "correct horse"}); err != nil {
 			t.Fatal(err)
 		}
-		if f := exposure(); f.Level != client.LevelWarning || !strings.Contains(f.Message, "lost its data") {
-			t.Errorf("the exposure finding after adding a user = %+v, want a warning about a loss of data", f)
+		if f := exposure(); f.Level != client.LevelOK {
+			t.Errorf("the exposure finding after adding a user = %+v, want no warning", f)
 		}
 	})
 }

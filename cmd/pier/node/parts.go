@@ -202,6 +202,9 @@ func (p *parts) accessConfig() httpguard.Config {
 		Now:          p.opts.Clock,
 		Dial:         p.opts.dialer(),
 		TokenTTL:     settings.TokenTTL,
+
+		LocalOnly:        !settings.Open,
+		FirstUserCommand: config.FirstUserCommand(),
 	}
 }
 

@@ -195,6 +195,8 @@ spec:
 {{/* A pod that calls the registry. It takes a workload with "args", which may have a "metricsPort". */}}
 {{- define "pier.clientPod" -}}
 {{- $secret := required (printf "the workload pier%s needs an existingSecret" .suffix) .values.existingSecret -}}
+{{- $hasOwnCA := include "pier.hasOwnCA" .root -}}
+{{- $address := printf "%s:%d" (include "pier.fullname" .root) (int .root.Values.service.port) -}}
 {{ include "pier.pod" . }}
   containers:
     - name: {{ .container | default "pier" }}
@@ -207,8 +209,8 @@ spec:
       envFrom: [{secretRef: {name: {{ $secret | quote }}}}]
       env:
         - name: PIER_SERVER
-          {{- if include "pier.hasOwnCA" .root }}
-          value: https://{{ include "pier.fullname" .root }}:{{ .root.Values.service.port }}
+          {{- if $hasOwnCA }}
+          value: https://{{ $address }}
           {{- else }}
           value: {{ include "pier.publicURL" .root }}
           {{- end }}
@@ -217,13 +219,28 @@ spec:
       volumeMounts:
         - {name: temporary, mountPath: /data}
         - {name: ca, mountPath: /ca}
+        {{- if $hasOwnCA }}
+        - {name: pier-ca, mountPath: /etc/pier/certs.d}
+        {{- end }}
         {{- if .values.existingClaim }}
         - {name: backup, mountPath: /backup}
         {{- end }}
         {{- with .values.extraVolumeMounts }}{{ toYaml . | nindent 8 }}{{ end }}
   volumes:
     - {name: temporary, emptyDir: {}}
-    - {name: ca, secret: {secretName: {{ $secret | quote }}, optional: true, items: [{key: ca.crt, path: ca.crt}]}}
+    {{- /* The pod trusts the CAs in /ca for every host, and the cluster's own CA only for the registry. */}}
+    - name: ca
+      secret:
+        secretName: {{ $secret | quote }}
+        optional: true
+        items: [{key: {{ if $hasOwnCA }}other-ca.crt{{ else }}ca.crt{{ end }}, path: ca.crt}]
+    {{- if $hasOwnCA }}
+    - name: pier-ca
+      secret:
+        secretName: {{ $secret | quote }}
+        optional: true
+        items: [{key: ca.crt, path: "{{ $address }}/ca.crt"}]
+    {{- end }}
     {{- with .values.existingClaim }}
     - {name: backup, persistentVolumeClaim: {claimName: {{ . | quote }}}}
     {{- end }}

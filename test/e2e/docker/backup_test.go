@@ -25,7 +25,7 @@ func TestBackupInContainerNeedsVolume(t *testing.T) {
 	}
 
 	docker(t, "exec", name, "pier", "backup", "create", "/backup", "--allow-ephemeral")
-	docker(t, "exec", name, "pier", "backup", "create", "-")
+	docker(t, "exec", name, "pier", "backup", "create", "-", "--in-clear")
 
 	docker(t, "volume", "create", name)
 	t.Cleanup(func() { docker(t, "volume", "rm", name) })

@@ -14,13 +14,13 @@ import (
 	"pier/test/kit/wait"
 )
 
-// The test follows the usual tutorial for private registries: start a container, push, pull.
+// The test follows the usual tutorial for private registries: start an open container, push, pull.
 func TestSingleContainerPushAndPull(t *testing.T) {
 	name := prefix() + "-single-" + randomName(t)
 	docker(t, "volume", "create", name)
 	t.Cleanup(func() { docker(t, "volume", "rm", name) })
 	docker(t, "run", "-d", "--name", name, "-p", "127.0.0.1::5000", "-v", name+":/data",
-		"--restart=always", "--read-only", "pier")
+		"--restart=always", "--read-only", "-e", "PIER_OPEN=true", "pier")
 	t.Cleanup(func() {
 		if t.Failed() {
 			logs, err := try("", nil, "sh", "-c", "docker logs --tail 60 "+name+" 2>&1")
@@ -74,6 +74,43 @@ func TestSingleContainerPushAndPull(t *testing.T) {
 	docker(t, "login", "-u", "root", "-p", "correct horse", registry)
 	t.Cleanup(func() { docker(t, "logout", registry) })
 	newLayeredImage(t, 1, 100<<10).push(t, registry, "mydocker:0.2")
+}
+
+// The log and the refusals of a container without any settings name a command, which lets its user in.
+func TestBareContainerSaysHowToGetIn(t *testing.T) {
+	name := prefix() + "-bare-" + randomName(t)
+	docker(t, "run", "-d", "--name", name, "--hostname", "node1", "-p", "127.0.0.1::5000", "pier")
+	t.Cleanup(func() { docker(t, "rm", "-fv", name) })
+	wait.Until(t, 60*time.Second, name+" healthy", func() error { return healthy(name) })
+	registry := docker(t, "port", name, "5000/tcp")
+
+	i := newLayeredImage(t, 1, 100<<10)
+	docker(t, "tag", i.name, registry+"/refused")
+	defer docker(t, "rmi", registry+"/refused")
+
+	command := "docker exec -it " + docker(t, "inspect", "--format", "{{.Id}}", name)[:12] + " pier user add admin"
+	for _, attempt := range []string{
+		"docker logs " + name,
+		"docker push " + registry + "/refused",
+		"docker pull " + registry + "/refused",
+		"docker login -u admin -p guess " + registry,
+		"curl -s http://" + registry + "/v2/",
+		"curl -s -H 'Accept: text/html' http://" + registry + "/",
+	} {
+		if out, _ := try("", nil, "sh", "-c", attempt+" 2>&1"); !strings.Contains(out, command) {
+			t.Errorf("%s printed %q, want the command %q", attempt, out, command)
+		}
+	}
+
+	// The program script provides the terminal on which the command asks for the password twice.
+	typing := "printf 'correct horse\\ncorrect horse\\n' | script -qec '" + command + "' /dev/null"
+	if _, err := try("", nil, "sh", "-c", typing); err != nil {
+		t.Fatal(err)
+	}
+
+	docker(t, "login", "-u", "admin", "-p", "correct horse", registry)
+	t.Cleanup(func() { docker(t, "logout", registry) })
+	i.push(t, registry, "app:1")
 }
 
 func get(url string) (string, error) {

@@ -114,7 +114,7 @@ func saveBackup(t *testing.T, p program, archive string) {
 	createLevel5Records(t, n, robot)
 	wantEveryKind(t, n)
 
-	backup, err := p.run(t.Context(), "", "backup", "create", "-", "--data-dir", n.DataDir)
+	backup, err := p.run(t.Context(), "", "backup", "create", "-", "--in-clear", "--data-dir", n.DataDir)
 	must(t, err)
 	must(t, os.WriteFile(idFile(archive), []byte(id+"\n"), 0o644))
 	must(t, os.WriteFile(archive, []byte(backup), 0o644))

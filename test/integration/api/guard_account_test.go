@@ -187,7 +187,7 @@ func TestExpiryOfRobotsAndPersonalTokensIsReported(t *testing.T) {
 				t.Errorf("accounts = %+v, want the robot and the personal token in the state %s", all, state)
 			}
 			wantContains(t, string(f.Do("GET", "/api/v1/doctor", nil, f.As("root")).Content), doctor)
-			wantContains(t, string(f.Do("GET", "/metrics", nil).Content), metric)
+			wantContains(t, string(f.Do("GET", "/metrics", nil, f.As("root")).Content), metric)
 		}
 		want(client.StateActive, "", `pier_credentials_expiring{kind="robot"} 0`)
 		f.WantHeader(wantPush(f, robot, 201), "Warning: ")

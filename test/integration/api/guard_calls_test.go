@@ -50,8 +50,8 @@ var calls = map[string]string{
 
 	"GET /ca":           everybody,
 	"GET /login":        everybody,
-	"GET /openapi.json": everybody,
 	"POST /logout":      everybody,
+	"GET /openapi.json": anyToken,
 
 	"GET /repositories":        anyToken,
 	"GET /find":                anyToken,

@@ -320,8 +320,7 @@ func TestAdminAPIRefusesCallersWithoutPermission(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newAccessMatrix(t)
 		open := []string{
-			"/healthz", "/readyz", "/token", "/api/v1/ca", "/api/v1/openapi.json", "/api/v1/login", "/api/v1/logout",
-			"/v2", "/v2/*",
+			"/healthz", "/readyz", "/token", "/api/v1/ca", "/api/v1/login", "/api/v1/logout", "/v2", "/v2/*",
 		}
 
 		routes := map[string][]string{}

@@ -33,16 +33,15 @@ var pages = map[string]struct{ path, visitors string }{
 	`"GET " + httpguard.LoginCallback`: {}, // Only the identity provider's code decides; see guard_oidc_login_test.go.
 	`"GET /-/connect/ca.pem"`:          {"/-/connect/ca.pem", allVisitors},
 
-	// These pages show only what the visitor may pull.
-	`"GET /-/"`:              {"/-/none", allVisitors},
-	`"GET /-/connect"`:       {"/-/connect", allVisitors},
-	`"GET /-/find"`:          {"/-/find", allVisitors},
-	`"GET /-/vulnerability"`: {"/-/vulnerability", allVisitors},
+	`"GET /-/connect"`: {"/-/connect", allVisitors},
 
-	`"GET /{$}"`:        {"/", loggedInVisitors},
-	`"GET /-/account"`:  {"/-/account", loggedInVisitors},
-	`"GET /-/security"`: {"/-/security", loggedInVisitors},
-	`"GET /-/trash"`:    {"/-/trash", loggedInVisitors},
+	`"GET /-/"`:              {"/-/none", loggedInVisitors},
+	`"GET /-/find"`:          {"/-/find", loggedInVisitors},
+	`"GET /-/vulnerability"`: {"/-/vulnerability", loggedInVisitors},
+	`"GET /{$}"`:             {"/", loggedInVisitors},
+	`"GET /-/account"`:       {"/-/account", loggedInVisitors},
+	`"GET /-/security"`:      {"/-/security", loggedInVisitors},
+	`"GET /-/trash"`:         {"/-/trash", loggedInVisitors},
 
 	`"GET /{name...}"`:                {"/team/app:1", pullingVisitors},
 	`"GET /-/r/{name...}"`:            {"/-/r/team/app:1", pullingVisitors},
@@ -95,7 +94,7 @@ func servedPages(t *testing.T) (patterns []string) {
 			}
 
 			function, pattern := types.ExprString(call.Fun), types.ExprString(call.Args[0])
-			isRoute := strings.HasSuffix(function, ".Handle") || strings.HasSuffix(function, ".HandleFunc")
+			isRoute := strings.Contains(function, "mux.Handle")
 			if isRoute && !strings.HasPrefix(pattern, `"POST /-/`) {
 				patterns = append(patterns, pattern)
 			}

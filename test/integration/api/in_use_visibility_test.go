@@ -76,7 +76,7 @@ func TestOnlyCallersWhoHaveLoggedInSeeThatAnImageIsInUse(t *testing.T) {
 	})
 }
 
-func TestMetricsCountVulnerableImagesButHideThoseInUseFromStrangers(t *testing.T) {
+func TestMetricsCountVulnerableImagesAndThoseInUse(t *testing.T) {
 	testSecurity(t, func(f securityFixture) {
 		f.pushCritical("app", "1")
 		f.pushCritical("app", "2")
@@ -84,19 +84,10 @@ func TestMetricsCountVulnerableImagesButHideThoseInUseFromStrangers(t *testing.T
 		f.Grant("anonymous", "pull:**")
 		payAndShop(f).post(200, "root", client.SetInUse.Path, map[string]any{"name": "prod", "images": []string{"app:1"}})
 
-		const inUse = "pier_scan_critical_images_in_use 1\n"
-		for user, headers := range map[string][]string{"root": {f.As("root")}, "anonymous": nil} {
-			// The forwarding header keeps the request from counting as local.
-			headers = append(headers, "X-Forwarded-For: 192.0.2.1")
-			got := string(f.Want(f.Do("GET", "/metrics", nil, headers...), 200, "").Content)
+		got := string(f.Want(f.Do("GET", "/metrics", nil, f.As("root")), 200, "").Content)
+		wantContains(t, got, `pier_scan_vulnerable_images{severity="critical"} 2`)
+		wantContains(t, got, "pier_scan_critical_images_in_use 1\n")
 
-			want := user == "root"
-			if !strings.Contains(got, `pier_scan_vulnerable_images{severity="critical"} 2`) {
-				t.Errorf("the metrics for the user %q lack the two critical images:\n%s", user, got)
-			}
-			if strings.Contains(got, inUse) != want {
-				t.Errorf("the metrics for the user %q have %q: %t, want %t", user, inUse, !want, want)
-			}
-		}
+		f.Want(f.Do("GET", "/metrics", nil), 401, "UNAUTHORIZED")
 	})
 }

@@ -55,6 +55,19 @@ func TestConnectOffersTheCurrentCAWithoutLoginOrQuorum(t *testing.T) {
 	})
 }
 
+// Docker Desktop finds a registry's CA in a folder that is named after the registry, without the colon on Windows.
+func TestConnectTrustsTheCAOnlyForTheRegistry(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithPages(t, 1, nil)
+		n := f.Nodes[0]
+		useOwnCA(f, n, "https://registry.lan:5000")
+
+		f.See(n, "/-/connect?client=macos", 200, "", "~/.docker/certs.d/registry.lan:5000/ca.crt")
+		f.See(n, "/-/connect?client=windows", 200, "", `\.docker\certs.d\registry.lan5000`)
+		f.See(n, "/-/connect?client=buildx", 200, "", "BUILDKIT_NO_CLIENT_TOKEN=true docker buildx", "!SSL_CERT_FILE")
+	})
+}
+
 func TestConnectOmitsACAThatClientsDontSee(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)

@@ -130,8 +130,8 @@ var ownerCalls = map[string][]string{
 
 const changePassword = "POST /account/password"
 
-// publicCalls lists the endpoints that need no credentials. The escape test skips them, because they give a namespace
-// owner nothing that anonymous users don't have.
+// publicCalls lists the endpoints whose response is the same for all callers. The escape test skips them, because they
+// give a namespace owner nothing that others don't have.
 var publicCalls = []string{"GET /ca", "GET /login", "GET /openapi.json", "POST /logout"}
 
 const (

@@ -141,7 +141,7 @@ func Audits(t *testing.T, pulls bool) func(*api.Config) {
 // AuditLines returns the lines of the node's audit log.
 func (n *Node) AuditLines() []client.AuditLine {
 	n.fixture.Helper()
-	page, err := n.Config.Audit.Read(client.AuditRequest{Limit: 10_000})
+	page, err := n.Config.Audit.Read(client.AuditRequest{Limit: 10_000}, nil)
 	n.fixture.Must(page, err)
 	return page.Lines
 }

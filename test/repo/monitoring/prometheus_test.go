@@ -63,7 +63,8 @@ func TestPrometheusAnswersDashboardQueriesAndFiresAlerts(t *testing.T) {
 	server := startPrometheus(t, address(), targets)
 
 	wait.Until(t, patience, "a backup", func() error {
-		_, err := c.Nodes[0].Pier(t.Context(), "backup", "create", "-") // A backup on the data's disk wouldn't count.
+		// A backup on the data's disk wouldn't count.
+		_, err := c.Nodes[0].Pier(t.Context(), "backup", "create", "-", "--in-clear")
 		return errors.Join(err, push(hosts[0].Listen), hasData(server, "pier_backup_last_success_timestamp_seconds"))
 	})
 	wait.Until(t, patience, "three scraped nodes", func() error { return hasData(server, "count(pier_build_info) == 3") })

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
@@ -42,9 +41,9 @@ const backupHelp = "TARGET is a directory, s3://BUCKET/PATH, or - for a tar arch
 	"period is kept.\n\n" +
 	"For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or log in with AWS's tools. For a server\n" +
 	"other than Amazon's, set AWS_ENDPOINT_URL to its URL and SSL_CERT_FILE to its CA certificate.\n\n" +
-	"A backup in S3 must be encrypted, unless you add --in-clear. Create a key for --encrypt-to\n" +
-	"with `age-keygen -o pier.key`, and store it outside the cluster. Only `pier backup restore` and\n" +
-	"`pier backup verify` need the private key.\n\n" +
+	"A backup in S3 or on standard output must be encrypted, unless you add --in-clear. Create a key\n" +
+	"for --encrypt-to with `age-keygen -o pier.key`, and store it outside the cluster. Only\n" +
+	"`pier backup restore` and `pier backup verify` need the private key.\n\n" +
 	"In an unencrypted backup directory, each repository is an OCI image layout that other tools\n" +
 	"can read:\n" +
 	"  oras cp --from-oci-layout /backup/images/team+app:1 registry.lan:5000/team/app:1"
@@ -58,7 +57,7 @@ func newCreate() *cobra.Command {
 		Long:  backupHelp,
 		Example: "  pier backup create /backup --keep 7d,4w,12m\n" +
 			"  pier backup create s3://bucket/pier --encrypt-to age1… --keep 7d,4w,12m\n" +
-			"  pier backup create - | ssh nas 'cat > pier.tar'",
+			"  pier backup create - --encrypt-to age1… | ssh nas 'cat > pier.tar'",
 		Args: cobra.ExactArgs(1),
 		RunE: o.run,
 	}
@@ -67,7 +66,7 @@ func newCreate() *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&o.keep, "keep", "", "daily, weekly and monthly backups to keep, such as 7d,4w,12m (default: all)")
 	flags.StringArrayVar(&o.keys.EncryptTo, "encrypt-to", nil, "encrypt to an age recipient (age1…); repeatable")
-	flags.BoolVar(&o.inClear, "in-clear", false, "allow an unencrypted backup in S3")
+	flags.BoolVar(&o.inClear, "in-clear", false, "allow an unencrypted backup in S3 or on standard output")
 	flags.BoolVar(&o.allowEphemeral, "allow-ephemeral", false,
 		"in Pier's container image, allow a directory that isn't on a volume")
 	flags.BoolVar(&o.DryRun, "dry-run", false, "list the backups that --keep would delete, without making a backup")
@@ -86,9 +85,11 @@ func (o *backupOptions) run(cmd *cobra.Command, args []string) error {
 		return cli.UsageError("--keep needs a directory or a bucket, because an archive holds only one backup")
 	}
 
-	needsEncryption := strings.HasPrefix(args[0], "s3://") && !o.inClear
+	// Only in a directory can Pier keep others from reading the backup.
+	needsEncryption := !isDirectoryTarget(args[0]) && !o.inClear
 	if needsEncryption && len(o.keys.EncryptTo) == 0 {
-		return cli.UsageError("a backup contains password hashes; encrypt it with --encrypt-to, or add --in-clear")
+		return cli.UsageError("a backup contains password hashes and the credentials of upstreams and webhooks; " +
+			"encrypt it with --encrypt-to, or add --in-clear")
 	}
 
 	// If the reader of a pipe exits, the process must live long enough to tell the cluster that it no longer has to keep

@@ -12,20 +12,17 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
 )
-
-// imageVariable is set by Pier's container images. Other containers may be machines whose root file system lasts. The
-// name doesn't begin with PIER_, because earlier versions refuse such variables if they don't know them.
-const imageVariable = "IN_PIER_IMAGE"
 
 // localStatusTimeout keeps a hung node on this machine from holding up the backup of another cluster.
 const localStatusTimeout = 10 * time.Second
 
 // checkVolume refuses a target that would be lost with a container of Pier's image.
 func checkVolume(target string) error {
-	if os.Getenv(imageVariable) == "" || !isDirectoryTarget(target) {
+	if os.Getenv(config.ImageVariable) == "" || !isDirectoryTarget(target) {
 		return nil
 	}
 

@@ -255,6 +255,7 @@ func (o *devOptions) buildNode(ctx context.Context, dir string, index int, logge
 	cfg.Join = members
 	cfg.ClusterSecretFile = filepath.Join(dir, "cluster.secret") // The first node creates this file.
 	cfg.BootstrapExpect = o.nodes
+	cfg.Access.Open = true // Containers and virtual machines reach this machine under other names than localhost.
 
 	opts := node.Options{
 		Logger:  logger.With("on", cfg.Name),

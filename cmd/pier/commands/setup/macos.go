@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"strings"
 
 	"pier/cmd/pier/cli"
 )
@@ -13,7 +14,7 @@ var errMacOSMirror = errors.New("--mirror can't configure the virtual machine in
 	"run the command without --mirror, and then add Pier's URL to \"registry-mirrors\" in Docker Desktop, " +
 	"under Settings > Docker Engine")
 
-const macOSUndoHint = `If you have added "Pier registry CA" to the keychain, delete it in Keychain Access.`
+const macOSUndoHint = "If you have copied the CA to ~/.docker/certs.d, remove it there too."
 
 func (o *setupOptions) isMacOS() bool { return o.system == "darwin" }
 
@@ -26,24 +27,19 @@ func (o *setupOptions) filesFor(n endpoint) []clientFile {
 	return caFiles(n.address, n.ca)
 }
 
-// printMacOSSteps says how to make the container tools trust the nodes. A CA in the keychain can vouch for any website,
-// so that decision is left to the user.
+// printMacOSSteps says how to make the container tools trust the nodes. The steps are left to the user, because they
+// change a home directory, and this command runs as root.
 func (o *setupOptions) printMacOSSteps(w io.Writer, nodes []endpoint) {
-	path := func(n endpoint) string { return filepath.Join(o.root, cli.InstalledPath(n.address)) }
-
 	fmt.Fprintln(w, "On macOS, this command sets up only pier itself. Docker and Podman need another step.")
-	fmt.Fprintln(w, "\nFor Docker Desktop, add the CA to the keychain, and restart Docker Desktop.")
-	fmt.Fprintln(w, "This Mac then trusts the CA for every website:")
+	fmt.Fprintln(w, "\nFor Docker Desktop, run these commands without sudo, and restart Docker Desktop:")
 
-	printed := map[string]bool{}
 	for _, n := range nodes {
-		if !printed[n.fingerprint] {
-			fmt.Fprintf(w, "  sudo security add-trusted-cert -d -r trustRoot -k /Library/Keychains/System.keychain '%s'\n",
-				path(n))
-		}
-		printed[n.fingerprint] = true
+		installed := filepath.Join(o.root, cli.InstalledPath(n.address))
+
+		// Docker omits the default port from the names of images.
+		dir := "~/.docker/certs.d/'" + strings.TrimSuffix(n.address, ":443") + "'"
+		fmt.Fprintf(w, "  mkdir -p %s && cp '%s' %[1]s\n", dir, installed)
 	}
 
-	fmt.Fprintf(w, "\nFor Podman, do the same, and also follow %s/-/connect?client=podman inside `podman machine ssh`.\n",
-		nodes[0].url())
+	fmt.Fprintf(w, "\nFor Podman, follow %s/-/connect?client=podman\n", nodes[0].url())
 }

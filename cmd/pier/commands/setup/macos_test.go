@@ -4,7 +4,10 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/http/httptest"
+	"os"
+	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -42,8 +45,20 @@ func TestMacOSGetsStepsInsteadOfLinuxFiles(t *testing.T) {
 	}
 
 	text := output.String()
-	if strings.Contains(text, "now trust") || !strings.Contains(text, "System.keychain '"+written[0]) {
-		t.Errorf("setup printed %q, want the keychain command and no claim of success", text)
+	if strings.Contains(text, "now trust") {
+		t.Errorf("setup printed %q, want no claim of success", text)
+	}
+
+	home := t.TempDir()
+	step := exec.Command("sh", "-c", regexp.MustCompile(`mkdir .*`).FindString(text))
+	step.Env = append(os.Environ(), "HOME="+home)
+	if out, err := step.CombinedOutput(); err != nil {
+		t.Fatalf("the printed step failed: %v\n%s", err, out)
+	}
+
+	copied, err := os.ReadFile(filepath.Join(home, ".docker/certs.d", server.Listener.Addr().String(), "ca.crt"))
+	if err != nil || string(copied) != string(ca.PEM()) {
+		t.Errorf("Docker Desktop's file for the registry = %q, %v, want the CA", copied, err)
 	}
 }
 

@@ -323,7 +323,8 @@ func (o *setupOptions) printLinuxSteps(files *clientFiles, nodes []endpoint) {
 	if files.wantsHintFor("containerd") {
 		fmt.Fprintln(files.out, containerdHint)
 	}
-	fmt.Fprintf(files.out, "docker build, crane, oras, regctl, helm and curl need SSL_CERT_FILE=%s\n",
+	fmt.Fprintln(files.out, "docker build and buildctl need BUILDKIT_NO_CLIENT_TOKEN=true.")
+	fmt.Fprintf(files.out, "For this registry, give oras and helm --ca-file, and curl --cacert, with %s\n",
 		filepath.Join(o.root, cli.InstalledPath(nodes[0].address)))
 }
 

@@ -18,7 +18,7 @@ use_docker_of_b() {
 }
 
 start_registry() {
-  eval "$(sed -n '/^docker run -d --name pier/,/pier$/p' "$PAGE")"
+  eval "$(sed -n '/^docker run -d --name pier/,/ pier$/p' "$PAGE")"
   await docker exec pier pier health --push
 }
 
@@ -27,16 +27,20 @@ upload_from_b() {
   ip netns exec b curl -sk -o /dev/null -w '%{http_code}' -X POST "$@" https://registry.lan:5000/v2/x/blobs/uploads/
 }
 
-is_closed() {
-  await prints '^202$' upload_from_b -u "admin:$(cat /etc/pier/admin.password)"
-  prints '^401$' upload_from_b
+is_closed() { await prints '^401$' upload_from_b; }
+
+admits_only_admin() {
+  await prints '^202$' upload_from_b -u "admin:$PASSWORD"
+  is_closed
 }
-#> before docker exec pier pier cluster status
-await docker exec pier pier cluster status
+#> before docker exec -it pier pier user add
 is_closed
+keys "$PASSWORD" "$PASSWORD"
+#> before docker exec pier pier cluster status
+admits_only_admin
 #> before docker login
 use_docker_of_b
-keys "$(cat /etc/pier/admin.password)"
+keys "$PASSWORD"
 #> before sudo install -d
 unset DOCKER_HOST
 #> before docker rm -f restore
@@ -55,7 +59,7 @@ at=$(docker logs restore 2>&1 | grep -oP -- '--at \S+(?= +1 repository)')
 eval "$(sed -n '/^docker rm -f restore/,/^docker run/p' "$PAGE") $at"
 #> before docker pull registry.lan
 start_registry
-is_closed
+admits_only_admin
 docker exec pier pier cluster ca | openssl x509 -pubkey -noout | cmp - <(openssl x509 -pubkey -noout <ca.crt)
 use_docker_of_b
 docker rmi debian:12 registry.lan:5000/debian:12

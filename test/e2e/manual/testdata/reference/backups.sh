@@ -1,3 +1,4 @@
 node
 push team/{app,web}:{1,2}
 pier backup create /backup
+age-keygen -o pier.key
