@@ -70,8 +70,8 @@ func (a *API) Run(ctx context.Context) error {
 	return nil
 }
 
-// addMissingResets runs Admin.AddMissingResets once the node is ready, and until it succeeds. Every node does so when it
-// starts, so the last node of a rolling upgrade covers all that the previous version has done.
+// addMissingResets runs Admin.AddMissingResets once the node is ready, and until it succeeds. Every node does so when
+// it starts, so the last node of a rolling upgrade covers all that the previous version has done.
 func (a *API) addMissingResets(ctx context.Context) {
 	_ = wait.Retry(ctx, resetsRetryInterval, func() bool {
 		return a.checkIntact() == nil && a.admin.AddMissingResets(ctx) == nil

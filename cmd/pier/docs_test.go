@@ -49,7 +49,7 @@ func TestDocumentedCommandsExist(t *testing.T) {
 		"--insecure": true, "--hostname": true, "--log-driver": true,
 		"--image": true, "--scanners": true, "--show-suppressed": true, "--registry-referrers-mode": true,
 		"--ca-file": true, "--plain-http": true, "--reuse-values": true, "--force-recursive": true,
-		"--buildkitd-config": true, "--skip-metadata": true, "--retry-times": true,
+		"--buildkitd-config": true, "--cacert": true, "--skip-metadata": true, "--retry-times": true,
 		"--entry": true, // the beginning of Traefik's --entryPoints
 	}
 

@@ -48,7 +48,8 @@ func Exposure(cfg config.Config, state *fsm.State) (problem, remedy string) {
 
 	default:
 		return "only clients on this machine can log in, because the registry has no TLS",
-			"restart it with --tls auto to let others log in, or with --trusted-proxies if it is behind an HTTPS proxy"
+			"restart it with --tls auto (PIER_TLS=auto) to let others log in, " +
+				"or with --trusted-proxies if it is behind an HTTPS proxy"
 	}
 }
 

@@ -489,8 +489,11 @@ func (n *Node) RequiresAuthentication() bool {
 // Exposure returns a warning if other machines can access the node in an insecure way, and "" otherwise. See
 // doctor.Exposure.
 func (n *Node) Exposure() string {
-	problem, _ := doctor.Exposure(n.cfg, n.parts.state.State)
-	return problem
+	problem, remedy := doctor.Exposure(n.cfg, n.parts.state.State)
+	if problem == "" {
+		return ""
+	}
+	return problem + "; " + remedy
 }
 
 // CertificateFault returns the error that keeps the node from using its configured TLS certificate, or nil if there is

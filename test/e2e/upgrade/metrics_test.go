@@ -3,9 +3,11 @@
 package upgrade
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"regexp"
@@ -13,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"pier/cmd/pier/datadir"
 	"pier/test/kit/process"
 	"pier/test/kit/wait"
 )
@@ -146,7 +149,13 @@ func scrape(t *testing.T, nodes []*process.Node) []string {
 
 	var text strings.Builder
 	for _, n := range nodes {
-		response, err := (&http.Client{Timeout: waitTimeout}).Get(n.URL + "/metrics")
+		// The control socket needs no login.
+		dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", datadir.Socket(n.DataDir))
+		}
+		transport := &http.Transport{DialContext: dial, DisableKeepAlives: true}
+
+		response, err := (&http.Client{Transport: transport, Timeout: waitTimeout}).Get("http://localhost/metrics")
 		must(t, err)
 
 		_, err = io.Copy(&text, response.Body)
