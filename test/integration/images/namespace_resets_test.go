@@ -2,6 +2,7 @@ package images_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/url"
 	"strings"
 	"testing"
@@ -89,6 +90,7 @@ func TestNewOwnerSeesNoRecordsOfAnEarlierTeam(t *testing.T) {
 		},
 		"filled before it has an owner": func(c succession) {
 			remove(c)
+			c.dropRemovalFromAuditLog()
 			c.push("retail/pay/imported", "1")
 			c.addNamespace("retail/pay", "nina")
 		},
@@ -107,6 +109,7 @@ func TestNewOwnerSeesNoRecordsOfAnEarlierTeam(t *testing.T) {
 			x.Start()
 			c.WaitReady()
 			time.Sleep(time.Minute)
+			c.dropRemovalFromAuditLog()
 		},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
@@ -146,6 +149,27 @@ func (c succession) forgetResets() {
 
 	for _, reset := range resets {
 		_, err := c.Leader().Log().Propose(c.T.Context(), fsm.DeleteDocument{Kind: reset.Kind, Name: reset.Name})
+		c.Must(err)
+	}
+}
+
+// dropRemovalFromAuditLog adds large records until the audit log has dropped that of the namespace's removal.
+func (c succession) dropRemovalFromAuditLog() {
+	for i := 0; ; i++ {
+		var share []string
+		_, err := c.Leader().State().ScanAuditRecords(fsm.Scan{}, func(_ uint64, record fsm.AuditRecord) bool {
+			if strings.Contains(string(record.Body), client.RemoveNamespace.Path) {
+				share = record.Share
+			}
+			return share == nil
+		})
+		c.Must(err)
+		if share == nil {
+			return
+		}
+
+		filler := fsm.AuditRecord{ID: fmt.Sprint("filler-", i), Share: share, Body: make([]byte, 250<<10)}
+		_, err = c.Leader().Log().Propose(c.T.Context(), fsm.Audited{Record: filler})
 		c.Must(err)
 	}
 }

@@ -270,7 +270,7 @@ func (e *escape) documentedCalls() map[string]map[string]schema {
 			}
 		}
 	}
-	body, _, err := e.node.Want(200, "GET", client.Prefix+client.PathOpenAPI, nil)
+	body, _, err := e.node.Operator().Want(200, "GET", client.Prefix+client.PathOpenAPI, nil)
 	e.Must(err)
 	e.Must(json.Unmarshal(body, &document))
 
