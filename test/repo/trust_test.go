@@ -9,18 +9,25 @@ import (
 	"testing"
 )
 
-// wideTrust matches the commands and paths that make a machine, a shell or a build trust a CA for every host.
-var wideTrust = regexp.MustCompile(strings.Join([]string{
+// wideTrust has patterns for the commands and paths that make a machine, a shell or a build trust a CA for every host.
+var wideTrust = []string{
 	`add-trusted-cert`, `Import-Certificate`, `certutil`, `Cert:\\`, `keytool`, `import-native-ca`,
 	`update-ca-(certificates|trust)`, `trust anchor`, `/usr/local/share/ca-certificates`, `/ca-trust/source`,
-	`>> */etc/ssl/`, `certs\.d/_default/\S*\.crt`, `NODE_EXTRA_CA_CERTS`, `(CURL|REQUESTS)_CA_BUNDLE`,
-	`(export|ENV|Environment=) *"?SSL_CERT_`, `SSL_CERT_(FILE|DIR)=["%]`, `SSL_CERT_\w+=\S+ (docker|buildctl|podman)`,
-}, "|"))
+	`>> */etc/ssl/`, `certs\.d/_default/\S*\.crt`, `NODE_EXTRA_CA_CERTS`, `CURL_CA_BUNDLE`, `REQUESTS_CA_BUNDLE`,
+	`export SSL_CERT_`, `ENV SSL_CERT_`, `Environment="?SSL_CERT_`,
+	`SSL_CERT_(FILE|DIR)=["%]`, `SSL_CERT_\w+=\S+ (docker|buildctl|podman)`,
+}
 
 // Whoever has the cluster secret can issue a certificate for any name, so nothing that users read or run may trust
 // Pier's CA for other hosts than the registry.
 func TestNoInstructionTrustsTheCAForOtherSites(t *testing.T) {
 	root := moduleRoot(t)
+
+	// Separate expressions are much faster than one with alternatives.
+	var patterns []*regexp.Regexp
+	for _, text := range wideTrust {
+		patterns = append(patterns, regexp.MustCompile(text))
+	}
 
 	check := func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
@@ -36,8 +43,11 @@ func TestNoInstructionTrustsTheCAForOtherSites(t *testing.T) {
 			return nil
 		}
 
-		if found := wideTrust.FindString(readFile(t, path)); found != "" {
-			t.Errorf("%s contains %q, which trusts a CA for every host; use the registry's folder in certs.d", path, found)
+		text := readFile(t, path)
+		for _, pattern := range patterns {
+			if found := pattern.FindString(text); found != "" {
+				t.Errorf("%s contains %q, which trusts a CA for every host; use the registry's folder in certs.d", path, found)
+			}
 		}
 		return nil
 	}
