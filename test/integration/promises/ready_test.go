@@ -35,7 +35,7 @@ func TestNodeThatCannotCatchUpIsNotReadyForPushes(t *testing.T) {
 
 func TestClientChoosesAWorkingNode(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c := harness.Start(t, 3)
+		c := harness.StartWithFlags(t, "--open=true", "", "", "")
 		first, second, third := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 
 		// The host name resolves to all three nodes. A client that simply dials the name reaches the first one.
