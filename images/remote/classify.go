@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"time"
 )
 
 // suspiciousStreak is how many repositories have to fail in a row before Pier suspects the whole registry, although
@@ -65,7 +66,7 @@ func (c *Client) classify(ctx context.Context, s scope, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if statusOf(err) == http.StatusNotFound {
+	if c.isMissing(err) {
 		c.health.recordResponse(s.kind)
 		return ErrNotFound
 	}
@@ -77,6 +78,11 @@ func (c *Client) classify(ctx context.Context, s scope, err error) error {
 	}
 	if !failure.Outage && !isDenial(failure.Status) {
 		return refusal(failure, trace, "")
+	}
+
+	if failure.IsRateLimit() && c.seesOnlyPublic() && s.kind == Manifests {
+		c.limitedUntil.Store(time.Now().Add(failure.RetryAfter).Unix())
+		return failure // A backoff would stop the account's requests too.
 	}
 
 	affected := c.findExtent(ctx, s, failure)
@@ -101,6 +107,12 @@ func (c *Client) classify(ctx context.Context, s scope, err error) error {
 		failure.RetryAfter = c.health.startBackoff(s, affected, *failure, trace.retryAfter)
 	}
 	return failure
+}
+
+// isMissing reports whether an error means that the registry has no such content for this client.
+func (c *Client) isMissing(err error) bool {
+	status := statusOf(err)
+	return status == http.StatusNotFound || (c.seesOnlyPublic() && isDenial(status))
 }
 
 // refusal completes the error for a request that a working registry has refused. It adds the registry's objection to

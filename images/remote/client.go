@@ -76,6 +76,10 @@ type Client struct {
 	transport *http.Transport
 	tokens    tokenStore
 	probes    singleflight.Group
+	// account is the client whose Public method has returned this one, and nil for any other client.
+	account *Client
+	// limitedUntil is the Unix time until which the registry refuses the requests of such a client for manifests.
+	limitedUntil atomic.Int64
 
 	manifestReads, listReads *semaphore.Weighted
 	// loginWorks is set if the registry has accepted the credentials, and hasn't refused them since.
@@ -114,6 +118,11 @@ func New(cfg Config, health *Health) *Client {
 		c.helper = cfg.Helpers.For(cfg.URL)
 	}
 	return c
+}
+
+// HasCredentials reports whether the client logs in, with a password or through a credential helper.
+func (c *Client) HasCredentials() bool {
+	return !c.isAnonymous()
 }
 
 // CloseIdleConnections closes the connections that no request is using. The client remains usable.

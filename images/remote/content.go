@@ -58,6 +58,13 @@ func (c *Client) HeadManifest(ctx context.Context, repo, tag string) (digest.Dig
 }
 
 func (c *Client) statManifest(ctx context.Context, repo, ref string, trustsHead bool) (Manifest, error) {
+	if c.seesOnlyPublic() {
+		return c.statPublicManifest(ctx, repo, ref, trustsHead)
+	}
+	return c.statDirectly(ctx, repo, ref, trustsHead)
+}
+
+func (c *Client) statDirectly(ctx context.Context, repo, ref string, trustsHead bool) (Manifest, error) {
 	// Once Docker Hub's limit is used up, HEAD requests can still confirm that cached tags are current.
 	limited := c.health.CheckRateLimit(Manifests, repo)
 	if limited != nil && c.health.RateLimit().Applies() && c.headWorks.Load() {
@@ -73,7 +80,13 @@ func (c *Client) statManifest(ctx context.Context, repo, ref string, trustsHead 
 		if err == nil || isMissing || isConnectTimeout(ctx, err) {
 			return m, err
 		}
-		return c.downloadManifest(ctx, repo, ref)
+
+		// Strangers soon use up their downloads, which must not turn a missing manifest into an outage.
+		m, getErr := c.downloadManifest(ctx, repo, ref)
+		if c.seesOnlyPublic() && c.isMissing(err) && statusOf(getErr) == http.StatusTooManyRequests {
+			return m, err
+		}
+		return m, getErr
 	})
 }
 

@@ -95,7 +95,9 @@ func (c *Client) roundTrip(req *http.Request) (*http.Response, error) {
 	}
 
 	trace.isJSON = mediaTypeOf(resp) == "application/json"
-	trace.limitUsedUp = c.health.observeRateLimit(resp.Header)
+	if !c.seesOnlyPublic() {
+		trace.limitUsedUp = c.health.observeRateLimit(resp.Header)
+	}
 	trace.retryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
 
 	resp.Body = stall.Watch(resp.Body)
