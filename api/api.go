@@ -30,6 +30,7 @@ import (
 	"pier/internal/limits"
 	"pier/internal/logqueue"
 	"pier/internal/model"
+	"pier/internal/oci"
 )
 
 // maxNodeID is the maximum length of a node's ID, which becomes part of the URLs of uploads.
@@ -124,6 +125,7 @@ func New(
 	}
 
 	cfg.Access.Namespaces = func() httpguard.Namespaces { return m.Upstreams() }
+	cfg.Access.Withholds = func(repo oci.Repo) bool { return m.CheckPull(repo) != nil }
 	cfg.Access.Outcomes = cfg.Outcomes
 	control := httpguard.New(cfg.Access, state, imgs.Log, cfg.Logger)
 	imgs.Scans.UseAuthors(control)

@@ -55,6 +55,9 @@ const (
 	KindWaiting = "waiting"
 	// KindPurged records an image that was purged from a mirrored repository, so that it isn't fetched again.
 	KindPurged = "purged"
+	// KindPublic records that an upstream has shown a mirrored repository to an anonymous request. The document is named
+	// after the repository, and from level 6 on it is removed with the last repository of that name.
+	KindPublic = "public"
 	// KindSigner holds the public keys that verify a signer's signatures.
 	KindSigner = "signer"
 	// KindAllowlist holds an AllowlistEntry. Store it with PutAllowlistEntry.

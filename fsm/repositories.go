@@ -91,11 +91,14 @@ func (c *change) removeRepo(repo repoID, rec repoRecord) {
 
 	if rec.Deleted != 0 {
 		c.del(tableDeleted, deletedKey(&rec, repo))
-		return
+	} else {
+		c.del(tableNames, []byte(rec.Name))
+		c.counts.Repositories--
 	}
 
-	c.del(tableNames, []byte(rec.Name))
-	c.counts.Repositories--
+	if storedLevel(c.tx) >= levelLeases && len(reposNamed(c.tx, rec.Name)) == 0 {
+		c.del(tableDocuments, key(KindPublic, string(rec.Name)))
+	}
 }
 
 // deletedKey returns a repository's key in tableDeleted. The keys sort by name, and then by deletion time, newest

@@ -30,8 +30,13 @@ type Mirrors interface {
 	// ReserveQuota evicts cached layers if a mirrored repository's quota has no space for size more bytes, and keeps
 	// that space until release is called. It returns fsm.ErrQuota if too little can be evicted.
 	ReserveQuota(ctx context.Context, name oci.Repo, d digest.Digest, size int64) (release func(), err error)
-	// CheckPull returns an error if the repository is mirrored, but the allow list of its upstream now excludes it.
+	// CheckPull returns an error if the repository is mirrored, but the settings of its upstream don't allow it.
 	CheckPull(name oci.Repo) error
+	// CheckRead is like CheckPull, but may ask the upstream whether the repository is public.
+	CheckRead(ctx context.Context, name oci.Repo) error
+	// Tightenings returns the upstreams whose cached repositories can't all be pulled once the upgrade is finalized. It
+	// first records those that their upstream shows to everyone before ctx ends.
+	Tightenings(ctx context.Context) ([]Tightening, error)
 	// CheckRename returns an error if the repository has tags that can't be pulled without its upstream, or if a new name
 	// would let the caller evade the upstream's delay.
 	CheckRename(caller propose.Caller, name oci.Repo) error
@@ -323,11 +328,11 @@ type Content struct {
 // image lacks a required signature, and may be sent only because the caller may push or is scanning.
 //
 // CheckRead returns an *UnsignedError if a required signature is missing, model.ErrUnavailable if a signature may exist
-// but can't be read now, ErrBehind, and the errors of Mirrors.CheckPull and Mirrors.CheckBlocked.
+// but can't be read now, ErrBehind, and the errors of Mirrors.CheckRead and Mirrors.CheckBlocked.
 func (g *Gate) CheckRead(
 	ctx context.Context, caller propose.Caller, content Content,
 ) (warning *UnsignedError, err error) {
-	if err := g.mirrors().CheckPull(content.Repo); err != nil {
+	if err := g.mirrors().CheckRead(ctx, content.Repo); err != nil {
 		return nil, err
 	}
 

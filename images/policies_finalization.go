@@ -14,8 +14,12 @@ import (
 // finalized previews the policies as they combine once the upgrade to level 6 is finalized.
 var finalized = fsm.Draft{IsFinalized: true}
 
-// Tightening describes a policy whose repositories get further protections when the upgrade to level 6 is finalized.
+// Tightening describes a policy or an upstream that becomes stricter when the upgrade to level 6 is finalized.
 type Tightening struct {
+	// Upstream is empty for a policy. Withheld lists the upstream's cached repositories that aren't known to be public.
+	Upstream string
+	Withheld []oci.Repo
+
 	Policy fsm.Policy
 	// Rules describes the protections, such as "immutable v* from **".
 	Rules []string
@@ -26,8 +30,8 @@ type Tightening struct {
 	hasSigners, hasGate bool
 }
 
-// Tightenings returns the policies that become stricter when the upgrade is finalized, which are none afterwards. It
-// fails only if the state can't be read.
+// Tightenings returns the policies and upstreams that become stricter when the upgrade is finalized, which are none
+// afterwards. It fails only if the state can't be read.
 func (i *Images) Tightenings(ctx context.Context) ([]Tightening, error) {
 	found, err := findTightenings(i.Catalog.state)
 	if err != nil {
@@ -50,7 +54,9 @@ func (i *Images) Tightenings(ctx context.Context) ([]Tightening, error) {
 			found[n].Blocked = tightening.Policy.Pattern
 		}
 	}
-	return found, nil
+
+	upstreams, err := i.Gate.mirrors().Tightenings(ctx)
+	return append(found, upstreams...), err
 }
 
 // FinalizationBlocksPulls reports whether finalizing the upgrade may block a pull.

@@ -185,7 +185,7 @@ func New(
 		hooks.routes(),
 		newEvents(state, m).routes(),
 		caRoutes(o.CA),
-		clusterRoutes(cluster, state),
+		clusterRoutes(cluster, state, m),
 		a.revocations.routes(),
 		providers{guard}.routes(),
 		[]route{openAPIRoute()},

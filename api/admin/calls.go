@@ -16,6 +16,7 @@ import (
 	"pier/api/client"
 	"pier/api/request"
 	"pier/cluster"
+	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/jsonlimit"
 	"pier/internal/limits"
@@ -131,6 +132,9 @@ func (a *Admin) authorize(
 	}
 
 	s, err := a.access.Authorize(info, r, required)
+	if err == nil && right == client.MayPull && s.Hides(required.Repo) {
+		return nil, required, fsm.ErrNameUnknown
+	}
 	return s, required, err
 }
 

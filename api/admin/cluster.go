@@ -6,6 +6,7 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/images/mirror"
 	"pier/images/propose"
 	"pier/internal/model"
 )
@@ -48,7 +49,7 @@ type Cluster interface {
 	RenewCertificates(ctx context.Context, r client.RenewRequest) (client.Renewed, error)
 }
 
-func clusterRoutes(c Cluster, state *fsm.State) []route {
+func clusterRoutes(c Cluster, state *fsm.State, m *mirror.Mirror) []route {
 	return []route{
 		callRoute(client.JoinCluster, do(c.Join)),
 		callRoute(client.LeaveCluster, run(c.Leave)),
@@ -58,7 +59,7 @@ func clusterRoutes(c Cluster, state *fsm.State) []route {
 		callRoute(client.CheckStop, do(c.CheckStop)),
 		callRoute(client.SetReplication, do(c.SetReplication)),
 		callRoute(client.TransferLeadership, run(c.Transfer)),
-		callRoute(client.FinalizeUpgrade, latest(finalizeUpgrade(state))),
+		callRoute(client.FinalizeUpgrade, latest(finalizeUpgrade(state, m))),
 		callRoute(client.GetSecretStatus, get(c.SecretStatus)),
 		callRoute(client.DropSecret, get(c.DropSecret)),
 		callRoute(client.RenewCertificates, do(c.RenewCertificates)),
@@ -86,8 +87,13 @@ func serveStale(c Cluster) handler[client.ServeStaleRequest, client.StaleServing
 	}
 }
 
-func finalizeUpgrade(state *fsm.State) handler[client.None, client.None] {
+func finalizeUpgrade(state *fsm.State, m *mirror.Mirror) handler[client.None, client.None] {
 	return func(ctx context.Context, s *httpguard.Session, _ client.None) (client.None, error) {
+		// The cached repositories that are public have to be recorded first, or an outage would make them unavailable.
+		if _, err := m.Tightenings(ctx); err != nil {
+			return client.None{}, err
+		}
+
 		finalize, err := state.FinalizeCommand(fsm.Level)
 		if err != nil {
 			return client.None{}, err

@@ -137,8 +137,8 @@ func checkSyncRun(upstream string, run client.Pass) []client.Finding {
 	return findings
 }
 
-// checkExcluded warns about mirrored repositories that take up space, although an allow list keeps them from being
-// pulled.
+// checkExcluded warns about mirrored repositories that take up space, although their upstream's settings keep them
+// from being pulled.
 func (us upstreams) checkExcluded() []client.Finding {
 	var findings []client.Finding
 	for _, upstream := range us.mirror.Upstreams() {
@@ -148,7 +148,7 @@ func (us upstreams) checkExcluded() []client.Finding {
 		}
 
 		findings = append(findings, client.Warning(client.AllowCheck.With(upstream.Name),
-			client.Textf("the allow list of %s excludes stored repositories, such as %s", upstream.Name, string(excluded[0])),
+			client.Textf("the upstream %s doesn't allow stored repositories, such as %s", upstream.Name, string(excluded[0])),
 			client.Textf("they can't be pulled; allow them again, or delete them with `pier repo rm`")))
 	}
 	return findings

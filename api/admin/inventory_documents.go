@@ -53,6 +53,7 @@ var documentClasses = map[string]documentClass{
 	fsm.KindRemoved:  {}, // The record of a removed account only takes trust away.
 	fsm.KindSync:     {}, // This is a progress report.
 	fsm.KindDelivery: {}, // This is a progress report.
+	fsm.KindPublic:   {}, // Pulls create these records, and no call can set one.
 	fsm.KindRobotUse: {}, // No decision depends on when a robot was last used.
 	fsm.KindRotation: {}, // addClusterSecrets asks the nodes which secrets they really accept.
 

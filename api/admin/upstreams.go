@@ -240,7 +240,7 @@ func (us upstreams) inspect(ctx context.Context, u mirror.Upstream) (client.Upst
 		response.Failure = us.ping(ctx, u).Failure
 	}
 
-	excluded, err := us.mirror.Excluded(u, client.MaxExcluded)
+	excluded, err := us.mirror.ReviewExcluded(ctx, u, client.MaxExcluded)
 	if err != nil {
 		return response, err
 	}

@@ -33,16 +33,19 @@ func (us upstreams) previewReaders(
 
 	gains := []client.UpstreamReaders{}
 	for _, u := range after {
-		if !us.mirror.HasCredentials(u) {
+		if !us.mirror.MayServePrivate(u) {
 			continue
 		}
 
 		grants := allGrants
-		if old, exists := before.Named(u.Name); exists && !u.ServesMoreThan(old) {
+		if old, exists := before.Named(u.Name); exists && !us.mirror.ServesMorePrivate(u, old) {
 			grants = in.Grant
 		}
 
-		readsNothing := func(grant client.Grant) bool { return !readsWithin(grant, pattern.Namespace(u.As)) }
+		listed := u.ListedNamespaces()
+		readsNothing := func(grant client.Grant) bool {
+			return !slices.ContainsFunc(listed, func(prefix pattern.Namespace) bool { return readsWithin(grant, prefix) })
+		}
 		if grants = slices.DeleteFunc(slices.Clone(grants), readsNothing); len(grants) > 0 {
 			gains = append(gains, client.UpstreamReaders{Name: u.Name, Grants: grants})
 		}

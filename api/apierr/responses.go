@@ -214,6 +214,9 @@ func fromTyped(err error) *Error {
 		return &Error{Status: 403, Code: Denied, Message: err.Error(), Detail: map[string]any{"rule": "signers"}}
 	}
 
+	if withheld, ok := errors.AsType[*mirror.WithheldError](err); ok {
+		return New(404, From(withheld.Unknown).Code, "%v", withheld)
+	}
 	if mirrored, ok := errors.AsType[*mirror.ReadOnlyError](err); ok {
 		return New(405, Unsupported, "%v", mirrored)
 	}

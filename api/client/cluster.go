@@ -91,12 +91,16 @@ type PendingUpgrade struct {
 	HoursLeft int `json:"hours_left"`
 }
 
-// StricterPolicy describes a policy whose repositories get further protections when the upgrade is finalized.
+// StricterPolicy describes a policy or an upstream that becomes stricter when the upgrade is finalized.
 type StricterPolicy struct {
-	// Pattern is the policy's pattern.
-	Pattern string `json:"pattern"`
-	// Rules describes the protections that begin to apply.
-	Rules []string `json:"rules"`
+	// Pattern is the policy's pattern. It is omitted for an upstream.
+	Pattern string `json:"pattern,omitempty"`
+	// Rules describes the protections that begin to apply. It is omitted for an upstream.
+	Rules []string `json:"rules,omitempty"`
+	// Upstream is the name of an upstream that will serve only public repositories. It is omitted for a policy.
+	Upstream string `json:"upstream,omitempty"`
+	// Withheld lists the upstream's cached repositories that aren't known to be public.
+	Withheld []string `json:"withheld,omitempty"`
 	// Blocked names one image, or the repositories, that clients may no longer be able to pull. It is omitted if there
 	// is none. Otherwise the cluster doesn't finalize the upgrade by itself.
 	Blocked string `json:"blocked,omitempty"`
@@ -497,7 +501,7 @@ var (
 	// longer open the nodes' data. The call fails with status 503 while a node runs an older version.
 	FinalizeUpgrade = Call[None, None]{Path: "/cluster/finalize"}
 
-	// ListStricterPolicies lists the policies that finalizing the upgrade makes stricter.
+	// ListStricterPolicies lists the policies and upstreams that finalizing the upgrade makes stricter.
 	ListStricterPolicies = Call[None, []StricterPolicy]{Path: "/policies/stricter", Stability: Internal, Read: true}
 
 	// TransferLeadership makes another node the leader.

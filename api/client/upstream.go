@@ -8,11 +8,11 @@ import (
 )
 
 // UpstreamSettings maps the names in UpstreamSettingNames to values, which have the same syntax as the flags of `pier
-// upstream add`. Lists are separated by spaces, and the "offline" setting is either "true" or empty.
+// upstream add`. Lists are separated by spaces, and "offline" and "also-public" are either "true" or empty.
 type UpstreamSettings map[string]string
 
-// UnmarshalJSON also accepts a number of bytes for "limit", and a boolean for "offline". It omits settings that are
-// null.
+// UnmarshalJSON also accepts a number of bytes for "limit", and a boolean for "offline" and "also-public". It omits
+// settings that are null.
 func (s *UpstreamSettings) UnmarshalJSON(data []byte) error {
 	var values map[string]json.RawMessage
 	if err := json.Unmarshal(data, &values); err != nil || values == nil {
@@ -25,7 +25,7 @@ func (s *UpstreamSettings) UnmarshalJSON(data []byte) error {
 		err := json.Unmarshal(value, &text)
 
 		switch {
-		case err != nil && (name == "limit" || name == "offline"):
+		case err != nil && (name == "limit" || name == "offline" || name == "also-public"):
 			(*s)[name] = string(value)
 		case err != nil:
 			return err
@@ -38,7 +38,7 @@ func (s *UpstreamSettings) UnmarshalJSON(data []byte) error {
 
 // UpstreamSettingNames lists the names of all upstream settings, in display order.
 var UpstreamSettingNames = []string{
-	"url", "as", "offline", "user", "ca", "allow", "fresh", "delay", "timeout", "limit",
+	"url", "as", "offline", "user", "ca", "allow", "also-public", "fresh", "delay", "timeout", "limit",
 	"ahead", "tags", "platform", "every",
 }
 
@@ -48,9 +48,9 @@ type UpstreamRequest struct {
 	// `https://`.
 	Name string `json:"name"`
 	// Settings maps flag names of `pier upstream add`, such as `limit`, to their values. Lists are separated by spaces,
-	// `ca` holds PEM text, and `offline` is `true` or empty. An omitted setting keeps its value, and an empty one is
-	// reset to its default. An empty `allow` is refused if the upstream has such a list or gets a new `user`; send `**`
-	// to allow all repositories.
+	// `ca` holds PEM text, and `offline` and `also-public` are `true` or empty. An omitted setting keeps its value, and
+	// an empty one is reset to its default. Without `allow`, only the repositories that the upstream shows to everyone
+	// are mirrored. With it, only those that it covers are, unless `also-public` is set.
 	Settings UpstreamSettings `json:"settings,omitempty"`
 	// Password is the password for the `user` setting. It must be sent again whenever the user or the URL changes.
 	// Responses never include it.
@@ -345,7 +345,7 @@ type UpstreamChange struct {
 	// Collisions lists up to 100 locally pushed repositories whose names the upstream covers. Mirroring never modifies
 	// them.
 	Collisions []string `json:"collisions,omitempty"`
-	// Excluded lists up to 100 mirrored repositories that the `allow` setting excludes. They can't be pulled.
+	// Excluded lists up to 100 mirrored repositories that the settings don't allow. They can't be pulled.
 	Excluded []string `json:"excluded,omitempty"`
 	// RequiresSignatures is true if a policy requires signatures for images of the upstream. Clients that use Pier as a
 	// mirror can bypass that policy by falling back to the upstream.

@@ -10,6 +10,8 @@ import (
 
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
+	"pier/fsm"
+	"pier/images/mirror"
 	"pier/internal/model"
 )
 
@@ -69,6 +71,10 @@ func (h *Registry) resolveName(w http.ResponseWriter, r *http.Request, rt route)
 	}
 
 	repo, ok := upstreams.Resolve(rt.ns, rt.repo)
+	if !ok && isMirrored && upstreams.HasAllowList(ns) {
+		return rt, &mirror.WithheldError{Repo: rt.repo, Unknown: fsm.ErrNameUnknown}
+	}
+
 	unknownHost := ns != "" && !isMirrored && !h.isOwnHost(r, ns)
 	if !ok || unknownHost {
 		return rt, apierr.New(404, apierr.NameUnknown, "this registry does not mirror %s/%s; `pier upstream add %[1]s` "+

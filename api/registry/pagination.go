@@ -24,6 +24,8 @@ type page struct {
 	after  string     // the last entry of the previous page
 	n      int        // the page size
 	remote remoteList // the upstream's entries, if the repository is mirrored
+	// isWithheld is set if the stored referrers must be left out.
+	isWithheld bool
 }
 
 // parsePage parses the query parameters "n" and "last". limit is both the default and the maximum page size.
@@ -48,6 +50,20 @@ type collector func(
 	w http.ResponseWriter, r *http.Request, rt route, s *httpguard.Session, p page,
 ) (response any, next string, err error)
 
+// checkListing returns an error if a repository's content must not be listed. A missing repository has an empty list of
+// referrers, so it reports instead that one which is withheld has to look the same.
+func (h *base) checkListing(r *http.Request, rt route, s *httpguard.Session) (isWithheld bool, err error) {
+	if rt.repo == "" {
+		return false, nil
+	}
+
+	_, err = h.images.Gate.CheckRead(r.Context(), s.Who(), images.Content{Repo: rt.repo})
+	if err != nil && rt.kind == kindReferrers && h.mirror.CheckPull(rt.repo) != nil {
+		return true, nil
+	}
+	return false, err
+}
+
 // pages returns the handler for a paginated listing with at most limit entries per page. The handler brings the local
 // state up to date before it calls collect.
 func (h *base) pages(mediaType string, limit int, collect collector) handler {
@@ -61,13 +77,12 @@ func (h *base) pages(mediaType string, limit int, collect collector) handler {
 			return err
 		}
 
-		if rt.repo != "" {
-			if _, err := h.images.Gate.CheckRead(r.Context(), s.Who(), images.Content{Repo: rt.repo}); err != nil {
-				return err
-			}
+		p.isWithheld, err = h.checkListing(r, rt, s)
+		if err != nil {
+			return err
 		}
 
-		p.remote = h.listRemote(r, rt, s)
+		p.remote = h.listRemote(r, rt, s, p)
 		if p.remote.err != nil {
 			warnUnconfirmed(w, p.remote.err.Error())
 		}

@@ -78,9 +78,11 @@ func (h *base) collectReferrers(
 
 	result := referrerPage{limit: p.n, remote: remote, entries: []json.RawMessage{}}
 	query := fsm.ReferrerQuery{ArtifactType: artifactType, After: p.after}
-	err = h.state.Referrers(rt.repo, rt.digest, query, func(local oci.Descriptor) bool {
-		return result.addRemoteBefore(local.Digest) && result.add(local)
-	})
+	if !p.isWithheld {
+		err = h.state.Referrers(rt.repo, rt.digest, query, func(local oci.Descriptor) bool {
+			return result.addRemoteBefore(local.Digest) && result.add(local)
+		})
+	}
 	if result.next == "" {
 		result.addRemoteBefore("")
 	}

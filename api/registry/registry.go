@@ -228,11 +228,14 @@ func (h *Registry) dispatch(
 	}
 
 	err := target.serve(w, r, rt, s)
-	if errors.Is(err, images.ErrBehind) && target.needs == httpguard.Pull {
+	if target.needs != httpguard.Pull {
+		return err
+	}
+	if errors.Is(err, images.ErrBehind) {
 		return h.relayPull(w, r, rt, s, err)
 	}
 
-	return err
+	return h.explainUnknown(rt, err)
 }
 
 // admitPush decides whether a request runs under the push or the scan permission. It also refuses content early that

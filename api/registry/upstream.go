@@ -8,6 +8,7 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
 	"pier/blobsync"
+	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
 	"pier/internal/oci"
@@ -43,6 +44,27 @@ func (h *base) resolve(
 	}
 
 	return found.Resolved, nil
+}
+
+// explainUnknown gives a pull the same error for missing content as for content that an upstream's settings withhold.
+// It returns other errors unchanged.
+func (h *base) explainUnknown(rt route, err error) error {
+	if !images.IsUnknown(err) {
+		return err
+	}
+
+	unknown := fsm.ErrNameUnknown
+	switch rt.kind {
+	case kindManifest:
+		unknown = fsm.ErrManifestUnknown
+	case kindBlob:
+		unknown = fsm.ErrBlobUnknown
+	}
+
+	if withheld := h.mirror.CheckUnknown(rt.repo, unknown); withheld != nil {
+		return withheld
+	}
+	return err
 }
 
 // warnUnconfirmed adds a Warning header to a cached response that the upstream registry hasn't confirmed as current.
@@ -99,7 +121,7 @@ type remoteList struct {
 
 // listRemote fetches the tags or referrers of a mirrored repository from its upstream. The result is empty for other
 // repositories, and also while this node can't reach a majority of the cluster.
-func (h *base) listRemote(r *http.Request, rt route, s *httpguard.Session) remoteList {
+func (h *base) listRemote(r *http.Request, rt route, s *httpguard.Session, p page) remoteList {
 	if rt.repo == "" {
 		// The request is for the catalog, which lists only the repositories that this cluster stores.
 		return remoteList{}
@@ -113,9 +135,9 @@ func (h *base) listRemote(r *http.Request, rt route, s *httpguard.Session) remot
 	var list remoteList
 	switch rt.kind {
 	case kindTags:
-		list.tags, list.err = mirrored.Tags(r.Context())
+		list.tags, list.err = mirrored.Tags(r.Context(), p.after != "")
 	case kindReferrers:
-		list.referrers, list.err = mirrored.Referrers(r.Context(), rt.digest)
+		list.referrers, list.err = mirrored.Referrers(r.Context(), rt.digest, p.after != "")
 	}
 
 	list.known = list.err == nil

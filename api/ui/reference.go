@@ -105,8 +105,8 @@ func (p *UI) pastedPath(info *request.Info, r *http.Request) (string, bool) {
 		return "", false
 	}
 	if !hasHost && ref.digest == "" {
-		_, err := p.access.AuthorizePage(info, r, httpguard.Permission{Need: httpguard.Pull, Repo: ref.repo})
-		if _, exists := p.catalog.Tag(ref.repo, ref.tag); err != nil || !exists {
+		s, err := p.access.AuthorizePage(info, r, httpguard.Permission{Need: httpguard.Pull, Repo: ref.repo})
+		if _, exists := p.catalog.Tag(ref.repo, ref.tag); err != nil || !exists || s.Hides(ref.repo) {
 			return "", false
 		}
 	}

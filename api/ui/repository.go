@@ -40,6 +40,9 @@ func (p repositoryPages) named(r *http.Request, s *httpguard.Session) (html.Body
 	if err != nil {
 		return nil, err
 	}
+	if ref.isImage() && s.Hides(ref.repo) {
+		return nil, fsm.ErrManifestUnknown
+	}
 	if ref.isImage() {
 		return p.images.image(r, s, ref)
 	}
@@ -64,6 +67,9 @@ func (p repositoryPages) named(r *http.Request, s *httpguard.Session) (html.Body
 func (p repositoryPages) checkVisible(s *httpguard.Session, repo oci.Repo) error {
 	if err := s.Also(httpguard.Pull, repo); err != nil {
 		return err
+	}
+	if s.Hides(repo) {
+		return fsm.ErrNameUnknown
 	}
 
 	_, err := p.catalog.RepoInfo(repo)

@@ -9,7 +9,6 @@ import (
 
 	"pier/api/access/httpguard"
 	"pier/api/admin"
-	"pier/api/apierr"
 	"pier/api/client"
 	"pier/api/request"
 	"pier/api/ui/html"
@@ -112,11 +111,6 @@ func (p upstreamPages) save(
 	return func(w http.ResponseWriter, r *http.Request) error {
 		req := parseUpstream(r.PostForm)
 
-		// The form always sends this field, so a blank one is a change only if the visitor has cleared a list.
-		if req.Settings["allow"] == "" && !p.hasAllowList(w, r, req.Name) {
-			delete(req.Settings, "allow")
-		}
-
 		blocks, err := p.unconfirmedBlocks(w, r, call, req)
 		if err != nil {
 			return err
@@ -156,15 +150,6 @@ func (p upstreamPages) save(
 	}
 }
 
-// hasAllowList reports whether an upstream exists, and is limited to some repositories. If in doubt, it says yes.
-func (p upstreamPages) hasAllowList(w http.ResponseWriter, r *http.Request, name string) bool {
-	upstream, err := admin.CallFromPage(p.admin, request.Of(w), r, client.GetUpstream, client.NameRequest{Name: name})
-	if err != nil {
-		return apierr.From(err).Status != http.StatusNotFound
-	}
-	return upstream.Settings["allow"] != ""
-}
-
 // newReaders says who gains access to the images that an upstream's credentials can read.
 func (p upstreamPages) newReaders(
 	w http.ResponseWriter, r *http.Request, req client.UpstreamRequest,
@@ -179,12 +164,12 @@ func (p upstreamPages) newReaders(
 }
 
 // unconfirmedBlocks returns the mirrored repositories that a change would block, unless the visitor has confirmed
-// exactly this allow list.
+// exactly this selection.
 func (p upstreamPages) unconfirmedBlocks(
 	w http.ResponseWriter, r *http.Request, call client.Call[client.UpstreamRequest, client.UpstreamChange],
 	req client.UpstreamRequest,
 ) ([]string, error) {
-	if call.Path == client.AddUpstream.Path || r.PostForm.Get("confirmed") == req.Settings["allow"] {
+	if call.Path == client.AddUpstream.Path || r.PostForm.Get("confirmed") == html.Selection(req.Settings) {
 		return nil, nil
 	}
 
@@ -201,8 +186,8 @@ func parseUpstream(form url.Values) client.UpstreamRequest {
 	}
 
 	for _, name := range client.UpstreamSettingNames {
-		// Browsers omit unchecked checkboxes, so a missing "offline" field turns that setting off.
-		if form.Has(name) || name == "offline" {
+		// Browsers omit unchecked checkboxes, so a missing field turns such a setting off.
+		if form.Has(name) || name == "offline" || name == "also-public" {
 			req.Settings[name] = form.Get(name)
 		}
 	}

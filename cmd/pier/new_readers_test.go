@@ -105,25 +105,28 @@ func TestPreviewsFindIndirectGainsOfAccess(t *testing.T) {
 
 	s.pier("access grant anonymous pull public/*/app")
 	s.must(os.WriteFile(s.dir+"/password", []byte("secret"), 0o600))
-	upstream := "upstreams: [{name: 192.0.2.1, settings: {as: public/vendor, user: me}, password_file: password}]"
+	upstream := "upstreams: [{name: '127.0.0.1:1', settings: {as: public/vendor, user: me}, password_file: password}]"
+	s.pier(s.apply("%s", upstream)) // Without an allow list, nothing is private.
+
+	upstream = strings.Replace(upstream, "user: me", "user: me, allow: '**'", 1)
 	wantOutput(s.apply("%s", upstream), "would make existing images public")
 
 	s.pier(s.apply("%s", upstream) + " --yes")
-	s.pier(s.apply("%s", strings.Replace(upstream, "user: me", "user: me, allow: app", 1))) // Serving less needs no --yes.
-	wantOutput(s.apply("%s", upstream), "192.0.2.1 become PUBLIC")
-	wantOutput("upstream set 192.0.2.1 --allow app,other", "Make these images public? Add --yes")
+	s.pier(s.apply("%s", strings.Replace(upstream, "'**'", "app", 1))) // Serving less needs no --yes.
+	wantOutput(s.apply("%s", upstream), "127.0.0.1:1 become PUBLIC")
+	wantOutput("upstream set 127.0.0.1:1 --allow app,other", "Make these images public? Add --yes")
 
-	add := "upstream add 192.0.2.2 --user me --password-file " + s.dir + "/password --as "
-	wantOutput(add+"public/other", "192.0.2.2 become PUBLIC")
-	if listed := s.pier("upstream ls"); strings.Contains(listed, "192.0.2.2") {
-		t.Errorf("after an unconfirmed addition, the upstreams are %q, want no 192.0.2.2", listed)
+	add := "upstream add 127.0.0.1:2 --allow app --user me --password-file " + s.dir + "/password --as "
+	wantOutput(add+"public/other", "127.0.0.1:2 become PUBLIC")
+	if listed := s.pier("upstream ls"); strings.Contains(listed, "127.0.0.1:2") {
+		t.Errorf("after an unconfirmed addition, the upstreams are %q, want no 127.0.0.1:2", listed)
 	}
 
 	// The grant and the upstream are each harmless without the other.
 	both := "grants: [{subject: anonymous, right: pull, pattern: later/**}]\n" +
-		"upstreams: [{name: 192.0.2.3, settings: {as: later, user: me}, password_file: password}]"
-	wantOutput(s.apply("%s", both), "192.0.2.3 become PUBLIC")
-	wantOutput(s.apply("grants: [{subject: r3, right: pull, pattern: public/**}]"), "192.0.2.1 become readable for r3")
+		"upstreams: [{name: '127.0.0.1:3', settings: {as: later, user: me, allow: app}, password_file: password}]"
+	wantOutput(s.apply("%s", both), "127.0.0.1:3 become PUBLIC")
+	wantOutput(s.apply("grants: [{subject: r3, right: pull, pattern: public/**}]"), "127.0.0.1:1 become readable for r3")
 
 	s.pier("repo rm --yes first/app")
 	wantOutput("namespace add first --owner r1 --dry-run", "first/app become readable for r1")

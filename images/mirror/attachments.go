@@ -14,7 +14,7 @@ import (
 // name. Such a repository accepts attachments, although CheckPush refuses it.
 func (m *Mirror) UpstreamOf(name oci.Repo) images.Upstream {
 	r := m.Repository(name)
-	if r == nil || !r.exists {
+	if r == nil || !r.exists || m.CheckPull(name) != nil {
 		return nil
 	}
 	return signatureSource{r}

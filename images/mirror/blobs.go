@@ -64,9 +64,12 @@ func (r *Repository) statRemote(ctx context.Context, d digest.Digest) (model.Blo
 	check, _, ok := cached[blobCheck](r.upstream.responses, key)
 	if !ok || (check.err != nil && remote.IsBackground(ctx)) {
 		check.size, check.err = share(ctx, &r.m.tasks, key, func(ctx context.Context) (int64, error) {
-			size, err := r.upstream.registry.StatBlob(ctx, r.remoteName(), d)
+			size, err := r.viewer().StatBlob(ctx, r.remoteName(), d)
 
-			ttl := min(r.upstream.ttlFor(err), notFoundTTL)
+			ttl := digestTTL
+			if err != nil {
+				ttl = r.upstream.ttlFor(err)
+			}
 			r.upstream.responses.put(key, blobCheck{size: size, err: err}, ttl, 0)
 			return size, err
 		})
@@ -240,7 +243,7 @@ func (r *Repository) explainDownload(d digest.Digest, err error) error {
 	switch {
 	case damaged:
 		failure.Reason = "the registry sent wrong bytes for the layer " + d.String()
-		r.upstream.responses.put(r.key("blob", d), blobCheck{err: failure}, r.upstream.ttlFor(failure), 0)
+		r.upstream.responses.put(r.key("blob", d), blobCheck{err: failure}, r.upstream.retryPause(), 0)
 	case errors.Is(err, remote.ErrNotFound):
 		return fsm.ErrBlobUnknown
 	case errors.Is(err, blobsync.ErrNoHolder):

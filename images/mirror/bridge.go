@@ -85,7 +85,8 @@ func (b *bridge) SelectPlatforms(
 }
 
 func (b *bridge) Referrers(ctx context.Context, repo string, subject digest.Digest) ([]digest.Digest, error) {
-	referrers, err := b.upstream.registry.FindReferrers(ctx, b.repository(repo).remoteName(), subject)
+	r := b.repository(repo)
+	referrers, err := r.viewer().FindReferrers(ctx, r.remoteName(), subject)
 
 	wasPurged := func(d digest.Digest) bool { return b.m.CheckPurged(oci.Repo(repo), d) != nil }
 	return slices.DeleteFunc(referrers, wasPurged), err
@@ -239,7 +240,7 @@ func (b *bridge) countOptionalDownloads(ctx context.Context, r *Repository, blob
 		}
 
 		// A dry run may use settings that aren't stored yet, so it doesn't share its requests with pulls.
-		size, err := b.upstream.registry.StatBlob(ctx, r.remoteName(), d.Digest)
+		size, err := r.viewer().StatBlob(ctx, r.remoteName(), d.Digest)
 		if errors.Is(err, remote.ErrNotFound) || remote.IsRefusal(err) {
 			continue
 		}

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"sync"
 	"sync/atomic"
 
 	"pier/images/remote"
@@ -11,10 +12,14 @@ import (
 // is safe for concurrent use.
 type client struct {
 	Upstream
-	registry  *remote.Client
-	stats     *stats
-	responses *responseCache
+	// registry has the upstream's credentials, and public has none. Repository.viewer chooses between them.
+	registry    *remote.Client
+	public      *remote.Client
+	isFinalized bool // See Mirror.isFinalized.
+	stats       *stats
+	responses   *responseCache
 
+	joining sync.Mutex // guards the rounds of checks, which are kept among the responses
 	skipped transfer.SkippedIndexes
 }
 
@@ -22,11 +27,19 @@ func (m *Mirror) newClient(u Upstream, s *stats) *client {
 	cfg := remoteConfig(u, m.cfg)
 	cfg.Refusals = &m.refusals
 
+	registry := remote.New(cfg, &s.Health)
+	public := registry
+	if registry.HasCredentials() {
+		public = registry.Public()
+	}
+
 	return &client{
-		Upstream:  u,
-		registry:  remote.New(cfg, &s.Health),
-		stats:     s,
-		responses: newResponseCache(),
+		Upstream:    u,
+		registry:    registry,
+		public:      public,
+		isFinalized: m.isFinalized(),
+		stats:       s,
+		responses:   newResponseCache(),
 	}
 }
 

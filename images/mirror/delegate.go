@@ -65,6 +65,10 @@ func (r *Repository) storeForPeer(ctx context.Context, request blobRequest) erro
 		ctx = remote.InBackground(ctx)
 	}
 
+	if err := r.confirmBlob(ctx, request.Digest); err != nil {
+		return err
+	}
+
 	b := model.Blob{Digest: request.Digest, Size: request.Size, CopyIn: string(r.name)}
 	if _, err := r.prepare(ctx, b); err != nil {
 		return err

@@ -47,8 +47,8 @@ func (m *Mirror) CheckRename(caller propose.Caller, name oci.Repo) error {
 	return m.checkDetach(name, "pull or delete these tags before you rename the repository")
 }
 
-// CheckRestoreElsewhere returns an *images.RequestError if a deleted repository must not get a new name, because the
-// allow list of its upstream excludes it, or because the caller may not end the delay of its tags. It reads the local
+// CheckRestoreElsewhere returns an *images.RequestError if a deleted repository must not get a new name, because its
+// upstream no longer allows it, or because the caller may not end the delay of its tags. It reads the local
 // state.
 func (m *Mirror) CheckRestoreElsewhere(caller propose.Caller, name oci.Repo) error {
 	upstream, err := m.cfg.State.DeletedUpstream(name)
@@ -61,8 +61,8 @@ func (m *Mirror) CheckRestoreElsewhere(caller propose.Caller, name oci.Repo) err
 		return nil
 	}
 
-	if !u.allows(name) {
-		return forbid("%s was mirrored from %s, whose allow list now excludes it; an administrator has to allow it again "+
+	if !m.serves(u, name) {
+		return forbid("%s was mirrored from %s, which no longer allows it; an administrator has to allow it again "+
 			"before it can get another name", name, upstream)
 	}
 	return u.checkEndOfDelay(caller, name)

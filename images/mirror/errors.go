@@ -15,7 +15,26 @@ var (
 	ErrNotPurged = errors.New("the digest doesn't identify a purged image; `pier upstream ls NAME` lists them")
 	// ErrNotWaiting means that a tag has no pending update.
 	ErrNotWaiting = errors.New("this tag has no pending update; `pier upstream ls NAME` lists them")
+
+	errPrivate = errors.New("the repository is private, so --allow has to cover it; --also-public keeps the public ones")
 )
+
+// WithheldError is the error for content that the settings of an upstream may keep from being served. Its text is the
+// same whether or not the content exists, here or at the upstream.
+type WithheldError struct {
+	Repo oci.Repo
+	// Unknown is the error that the content would cause if it didn't exist, such as fsm.ErrManifestUnknown.
+	Unknown error
+}
+
+// Error names the flags with which an administrator can allow the repository.
+func (e *WithheldError) Error() string {
+	return fmt.Sprintf("no such content in %s, or the cache doesn't serve it; an upstream's private repositories need "+
+		"an --allow list that covers them, and public ones outside that list need --also-public", e.Repo)
+}
+
+// Unwrap returns the Unknown field.
+func (e *WithheldError) Unwrap() error { return e.Unknown }
 
 // ReadOnlyError is the error for a push to a mirrored repository.
 type ReadOnlyError struct {

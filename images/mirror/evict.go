@@ -487,7 +487,7 @@ func (img candidate) evict(ctx context.Context) (int64, error) {
 			continue
 		}
 
-		_, err := r.upstream.registry.StatBlob(ctx, r.remoteName(), b.Digest)
+		_, err := r.viewer().StatBlob(ctx, r.remoteName(), b.Digest)
 		if errors.Is(err, remote.ErrNotFound) && img.Digest == "" {
 			continue // The unreferenced blobs include replaced reports, which say nothing about the others.
 		}
@@ -560,7 +560,7 @@ func (img candidate) isAtUpstream(ctx context.Context) (bool, error) {
 
 	r := img.repo
 	for _, ref := range refs {
-		m, err := r.upstream.registry.ProbeManifest(ctx, r.remoteName(), ref)
+		m, err := r.viewer().ProbeManifest(ctx, r.remoteName(), ref)
 		switch {
 		case errors.Is(err, remote.ErrNotFound):
 			img.noteGone()

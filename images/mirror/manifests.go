@@ -238,9 +238,9 @@ func (r *Repository) load(ctx context.Context, d digest.Digest) (parsedManifest,
 // statManifest looks a tag or a digest up at the upstream. If that takes a download, it keeps the manifest for
 // readManifest, so that the pull counts only once against a rate limit.
 func (r *Repository) statManifest(ctx context.Context, ref string) (remote.Manifest, error) {
-	m, err := r.upstream.registry.StatManifest(ctx, r.remoteName(), ref)
-	if m.Body != nil {
-		r.upstream.responses.put(r.key("manifest", m.Digest), m, time.Minute, cap(m.Body))
+	m, err := r.viewer().StatManifest(ctx, r.remoteName(), ref)
+	if err == nil {
+		r.upstream.responses.put(r.key("manifest", m.Digest), m, digestTTL, cap(m.Body))
 	}
 
 	m.Body = nil
@@ -253,14 +253,29 @@ func (r *Repository) readManifest(ctx context.Context, d digest.Digest) (m remot
 		return remote.Manifest{MediaType: local.MediaType, Body: local.Body}, true, nil
 	}
 
-	if m, _, ok := cached[remote.Manifest](r.upstream.responses, r.key("manifest", d)); ok {
-		return m, false, nil
-	}
-
 	m, err = share(ctx, &r.m.tasks, r.key("get", d), func(ctx context.Context) (remote.Manifest, error) {
-		return r.upstream.registry.GetManifest(ctx, r.remoteName(), d.String())
+		return r.downloadManifest(ctx, d)
 	})
 	return m, false, err
+}
+
+// downloadManifest downloads a manifest with the upstream's credentials, unless its lookup has already done so. If the
+// repository has to be public, such a lookup comes first.
+func (r *Repository) downloadManifest(ctx context.Context, d digest.Digest) (remote.Manifest, error) {
+	key := r.key("manifest", d)
+
+	seen, _, wasSeen := cached[remote.Manifest](r.upstream.responses, key)
+	if !wasSeen && r.hidesAccount() {
+		if _, err := r.statManifest(ctx, d.String()); err != nil {
+			return remote.Manifest{}, err
+		}
+		seen, _, wasSeen = cached[remote.Manifest](r.upstream.responses, key)
+	}
+
+	if wasSeen && seen.Body != nil {
+		return seen, nil
+	}
+	return r.upstream.registry.GetManifest(ctx, r.remoteName(), d.String())
 }
 
 // parse parses a manifest from the upstream, within the node's memory budget for parsing.

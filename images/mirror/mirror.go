@@ -68,9 +68,10 @@ type Mirror struct {
 
 // settings is an immutable snapshot of the upstreams at one version of the state.
 type settings struct {
-	version   uint64
-	upstreams Upstreams
-	clients   map[string]*client // The key is the upstream's name. Offline upstreams have no client.
+	version     uint64
+	isFinalized bool // The cluster has reached command level 6.
+	upstreams   Upstreams
+	clients     map[string]*client // The key is the upstream's name. Offline upstreams have no client.
 }
 
 // New returns a Mirror, and registers it with cfg.Images and cfg.Blobs. Nothing is fetched until Run.
@@ -116,16 +117,18 @@ func (m *Mirror) Upstreams() Upstreams { return m.settings().upstreams }
 // CredentialHelper returns this node's credential helper for the host in an upstream's URL, or nil if there is none.
 func (m *Mirror) CredentialHelper(u Upstream) *remote.Helper { return m.cfg.Helpers.For(u.URL) }
 
-// HasCredentials reports whether this node logs in at an upstream. The upstream's URL may still lack its scheme.
-func (m *Mirror) HasCredentials(u Upstream) bool {
-	hasHelper := m.cfg.Helpers.For("https://"+withoutScheme(u.URL)) != nil
-	return !u.Offline && (u.User != "" || hasHelper)
+// isFinalized reports whether the cluster has reached command level 6. Until then, an upstream without an allow list
+// serves whatever its credentials can read, as it does on the nodes of the previous version.
+func (m *Mirror) isFinalized() bool {
+	return !m.cfg.State.AwaitsFinalization(fsm.EditPolicies{})
 }
 
 // settings returns the current upstreams, and reloads them first if the state has changed.
 func (m *Mirror) settings() *settings {
 	version := m.cfg.State.AccessVersion()
-	if s := m.current.Load(); s != nil && s.version == version {
+
+	s := m.current.Load()
+	if s != nil && s.version == version && (s.isFinalized || !m.isFinalized()) {
 		return s
 	}
 	return m.reloadSettings()
@@ -145,17 +148,20 @@ func (m *Mirror) reloadSettings() *settings {
 		return old // The state is closed or has failed.
 	}
 
-	next := &settings{version: version, clients: make(map[string]*client)}
+	next := &settings{version: version, isFinalized: m.isFinalized(), clients: make(map[string]*client)}
 	for _, document := range documents {
 		u := Upstream{Generation: document.Generation}
 		if err := json.Unmarshal(document.Body, &u); err != nil {
 			m.cfg.Logger.Error("can't read the settings of an upstream", "upstream", document.Name, "err", err)
 			continue
 		}
+		if next.isFinalized {
+			u = u.finalized()
+		}
 
 		next.upstreams = append(next.upstreams, u)
 		if !u.Offline {
-			next.clients[u.Name] = m.clientFor(u, old.clients[u.Name])
+			next.clients[u.Name] = m.clientFor(u, old.clients[u.Name], next.isFinalized)
 		}
 	}
 
@@ -174,8 +180,8 @@ func (m *Mirror) reloadSettings() *settings {
 
 // clientFor returns a client for an upstream. If the settings are unchanged, it keeps the old client, with its tokens
 // and cached responses. The caller holds mu.
-func (m *Mirror) clientFor(u Upstream, old *client) *client {
-	if old != nil && old.Generation == u.Generation {
+func (m *Mirror) clientFor(u Upstream, old *client, isFinalized bool) *client {
+	if old != nil && old.Generation == u.Generation && old.isFinalized == isFinalized {
 		return old
 	}
 
@@ -184,7 +190,9 @@ func (m *Mirror) clientFor(u Upstream, old *client) *client {
 	}
 	m.stats[u.Name].ResetBackoff() // The new settings may have fixed the failure.
 
-	return m.newClient(u, m.stats[u.Name])
+	c := m.newClient(u, m.stats[u.Name])
+	c.isFinalized = isFinalized // The level may have changed since the settings were read.
+	return c
 }
 
 // Repository returns the mirrored repository with the given name, which need not exist yet. It returns nil for an
@@ -248,7 +256,8 @@ func (m *Mirror) CheckPush(ctx context.Context, name oci.Repo) error {
 
 	// An upstream without a prefix covers every name, so allow pushes to the names that don't exist at the upstream.
 	if !r.exists && r.upstream.As == "" {
-		_, err := r.remoteTags(ctx)
+		// A private repository reserves its name too, because the allow list may include it later.
+		_, err := r.remoteTags(ctx, r.upstream.registry, false)
 		if errors.Is(err, remote.ErrNotFound) {
 			return nil
 		}
@@ -264,7 +273,7 @@ func (m *Mirror) CheckPush(ctx context.Context, name oci.Repo) error {
 // when the allow list of docker.io excludes it. Clients would mistake its images for those of the upstream.
 func (m *Mirror) checkReserved(name oci.Repo) error {
 	all := m.Upstreams()
-	if u, ok := all.Covering(name); ok && u.Offline {
+	if u, ok := all.Covering(name); ok && u.Offline && m.CheckPull(name) == nil {
 		return nil
 	}
 
@@ -286,7 +295,7 @@ func (m *Mirror) checkReserved(name oci.Repo) error {
 
 // key returns the key for a shared task or a cached response. Keys change with the upstream's settings.
 func (r *Repository) key(kind string, ref any) string {
-	return fmt.Sprintf("%s %d %s %s", kind, r.upstream.Generation, r.name, ref)
+	return fmt.Sprintf("%s %d %t %s %s", kind, r.upstream.Generation, r.upstream.isFinalized, r.name, ref)
 }
 
 // failure returns the error for content that the upstream can't deliver, although the upstream itself is working.
@@ -301,6 +310,10 @@ func (c *client) caller() propose.Caller {
 
 // proposeContent commits a command that adds the upstream's content to the repository.
 func (r *Repository) proposeContent(ctx context.Context, cmd fsm.Command) error {
+	if err := r.recordSource(ctx); err != nil {
+		return err
+	}
+
 	caller := r.upstream.caller()
 	caller.SyncStart = r.syncStart
 
@@ -317,6 +330,10 @@ func (s blobSource) OpenBlob(ctx context.Context, b model.Blob, offset int64) (i
 		return nil, fsm.ErrNotMirrored
 	}
 	if err := r.upstream.stats.CheckRateLimit(remote.Blobs, r.remoteName()); err != nil {
+		return nil, err
+	}
+
+	if err := r.confirmBlob(ctx, b.Digest); err != nil {
 		return nil, err
 	}
 

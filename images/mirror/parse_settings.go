@@ -23,20 +23,21 @@ type namePrefix string
 // fields returns pointers to the settings of an upstream, keyed by their user-facing names.
 func (u *Upstream) fields() map[string]any {
 	return map[string]any{
-		"url":      &u.URL,
-		"as":       (*namePrefix)(&u.As),
-		"offline":  &u.Offline,
-		"user":     &u.User,
-		"ca":       &u.CA,
-		"allow":    &u.Allow,
-		"fresh":    &u.Fresh,
-		"delay":    &u.Delay,
-		"timeout":  &u.Timeout,
-		"limit":    &u.Limit,
-		"ahead":    &u.Ahead,
-		"tags":     &u.Tags,
-		"platform": &u.Platforms,
-		"every":    &u.Every,
+		"url":         &u.URL,
+		"as":          (*namePrefix)(&u.As),
+		"offline":     &u.Offline,
+		"user":        &u.User,
+		"ca":          &u.CA,
+		"allow":       &u.Allow,
+		"also-public": &u.AlsoPublic,
+		"fresh":       &u.Fresh,
+		"delay":       &u.Delay,
+		"timeout":     &u.Timeout,
+		"limit":       &u.Limit,
+		"ahead":       &u.Ahead,
+		"tags":        &u.Tags,
+		"platform":    &u.Platforms,
+		"every":       &u.Every,
 	}
 }
 
@@ -66,8 +67,7 @@ func (u Upstream) Settings() map[string]string {
 
 // WithSettings parses changes to the settings, and returns the changed upstream. A setting that isn't in the map keeps
 // its value, and an empty string resets a setting to its default. The defaults depend on typedName, the name as the
-// user wrote it, which may have a scheme. An empty password keeps the stored one. An empty "allow" is refused if it
-// would remove a list, or comes with a new user.
+// user wrote it, which may have a scheme. An empty password keeps the stored one.
 //
 // The error is a *model.SettingError. Upstreams.Admit checks whether the resulting settings fit together.
 func (u Upstream) WithSettings(typedName string, changes map[string]string, password string) (Upstream, error) {
@@ -97,12 +97,8 @@ func (u Upstream) WithSettings(typedName string, changes map[string]string, pass
 		}
 	}
 
-	// An empty list usually comes from an unset variable, and would expose whatever the user can read at the upstream.
-	_, namesAllow := changes["allow"]
-	hasNewUser := changed.User != "" && changed.User != u.User
-	if namesAllow && len(changed.Allow) == 0 && (len(u.Allow) > 0 || hasNewUser) {
-		return u, model.InvalidSetting("allow", "the list is empty; to allow all repositories, write **")
-	}
+	// Forms and files repeat the stored value, which isn't a choice.
+	changed.KeepsFresh = u.KeepsFresh || changed.Fresh != u.Fresh
 
 	// An upstream that was offline has no URL yet.
 	changed.URL = strings.TrimRight(cmp.Or(changed.URL, defaults.URL), "/")

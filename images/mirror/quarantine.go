@@ -51,7 +51,7 @@ func (r *Repository) fetchForScan(ctx context.Context, image digest.Digest) erro
 
 	download := r.m.tasks.start(key, func(ctx context.Context) (any, error) {
 		err := r.fetchWhole(remote.InBackground(ctx), image)
-		r.upstream.responses.put(key, updateFailure{err: err}, min(r.upstream.Fresh, remote.DefaultBackoff), 0)
+		r.upstream.responses.put(key, updateFailure{err: err}, r.upstream.retryPause(), 0)
 		return nil, err
 	})
 

@@ -94,9 +94,7 @@ func (r *Repository) resolveInCluster(ctx context.Context, request resolveReques
 		return earlier
 	}
 
-	// A request that has seen the tag move must not join a lookup from before the move.
-	taskKey := r.key("resolve", fmt.Sprint(request.ref(), request.Fetch, current))
-	result, err := share(ctx, &r.m.tasks, taskKey, func(ctx context.Context) (resolution, error) {
+	resolve := func(ctx context.Context) (resolution, error) {
 		result, ok := r.resolveAtOwner(ctx, request)
 		if !ok {
 			if _, err := r.m.cfg.Images.Log.Wait(ctx, r.upstream.caller(), propose.LatestOrStale); err != nil {
@@ -105,9 +103,20 @@ func (r *Repository) resolveInCluster(ctx context.Context, request resolveReques
 			result = r.resolveAsOwner(ctx, request)
 		}
 
-		r.upstream.responses.put(cacheKey, result, result.TTL, 0)
+		if ctx.Err() == nil {
+			r.upstream.responses.put(cacheKey, result, result.TTL, 0)
+		}
 		return result, nil
-	})
+	}
+
+	var result resolution
+	var err error
+	if request.Tag != "" {
+		result, err = resolve(ctx) // Only the owner knows which of its requests haven't been sent yet.
+	} else {
+		result, err = share(ctx, &r.m.tasks, r.key("resolve", fmt.Sprint(request.Digest, request.Fetch)), resolve)
+	}
+
 	if err != nil {
 		return r.newResolution(remote.Manifest{}, err)
 	}
@@ -126,7 +135,7 @@ func (r *Repository) resolveAsOwner(ctx context.Context, request resolveRequest)
 	if request.Fetch {
 		return r.resolveDigest(ctx, request.Digest)
 	}
-	return r.checkUpstream(ctx, request.ref(), "")
+	return r.describeDigest(ctx, request.Digest)
 }
 
 // resolveTag looks a tag up at the upstream, and updates the local tag if that is both allowed and needed. If a
@@ -135,28 +144,22 @@ func (r *Repository) resolveTag(ctx context.Context, tag oci.Tag) resolution {
 	current, _ := r.m.cfg.State.ResolveTag(r.name, tag)
 	move := tagMove{tag: tag, from: current}
 
+	if recent, ok := r.recentCheck(string(tag), current); ok {
+		return r.followTag(ctx, move, recent)
+	}
+
+	next, previous := r.joinRound(ctx, move)
+
 	// Even an incomplete image is of use to the clients that have its layers, so any cached tag counts.
-	if current == "" && !r.listsCachedReferrers(tag) {
-		return r.followTag(ctx, move, r.checkUpstream(ctx, string(tag), current))
+	hasFallback := current != "" || r.listsCachedReferrers(tag)
+	if hasFallback && !(r.answersInTime(ctx, previous) && r.answersInTime(ctx, next)) {
+		return r.newResolution(remote.Manifest{}, r.timeoutError())
 	}
 
-	key := string(tag) + " " + string(current)
-	check := r.m.tasks.start(r.key("check cached tag", key), func(ctx context.Context) (any, error) {
-		return r.checkUpstream(ctx, string(tag), current), nil
-	})
-	follow := func(ctx context.Context) resolution {
-		if err := check.wait(ctx); err != nil {
-			return r.newResolution(remote.Manifest{}, err)
-		}
-		return r.followTag(ctx, move, check.value.(resolution))
+	if err := next.task.wait(ctx); err != nil {
+		return r.newResolution(remote.Manifest{}, err)
 	}
-
-	if check.endsWithin(ctx, r.upstream.Timeout) {
-		return follow(ctx)
-	}
-
-	r.m.tasks.start(r.key("follow", key), func(ctx context.Context) (any, error) { return follow(ctx), nil })
-	return r.newResolution(remote.Manifest{}, r.timeoutError())
+	return next.task.value.(resolution)
 }
 
 // timeoutError is the reason for serving cached content while a request to the upstream is still running.
@@ -222,27 +225,36 @@ type tagCheck struct {
 	local digest.Digest // the digest that the tag had in the mirrored repository at the time of the request
 }
 
-// checkUpstream looks a tag or a digest up at the upstream, unless a recent response is cached. current is the digest
-// of the tag in the mirrored repository.
+// recentCheck returns the upstream's response for a tag or a digest, if it is still fresh. current is the digest of the
+// tag in the mirrored repository.
 //
 // A response dates from when its request was sent. If a sync run or another node has moved the tag since then, the
 // response must not move it back, so only callers that have seen the same digest share a request or its response.
-func (r *Repository) checkUpstream(ctx context.Context, ref string, current digest.Digest) resolution {
-	key := r.key("check", ref)
+func (r *Repository) recentCheck(ref string, current digest.Digest) (resolution, bool) {
+	earlier, ttl, ok := cached[tagCheck](r.upstream.responses, r.key("check", ref))
+	earlier.TTL = ttl
 
-	earlier, ttl, ok := cached[tagCheck](r.upstream.responses, key)
-	if ok && (current == earlier.local || current == earlier.Digest) {
-		earlier.TTL = ttl
-		return earlier.resolution
+	return earlier.resolution, ok && (current == earlier.local || current == earlier.Digest)
+}
+
+// checkUpstream looks a tag or a digest up at the upstream, and keeps the response for recentCheck.
+func (r *Repository) checkUpstream(ctx context.Context, ref string, current digest.Digest) resolution {
+	began := time.Now()
+	result := r.newResolution(r.statManifest(ctx, ref))
+	result.TTL = max(result.TTL-time.Since(began), 0)
+
+	r.upstream.responses.put(r.key("check", ref), tagCheck{resolution: result, local: current}, result.TTL, 0)
+	return result
+}
+
+// describeDigest looks a manifest up at the upstream, without storing it.
+func (r *Repository) describeDigest(ctx context.Context, d digest.Digest) resolution {
+	if recent, ok := r.recentCheck(string(d), ""); ok {
+		return recent
 	}
 
-	taskKey := key + " " + string(current)
-	result, err := share(ctx, &r.m.tasks, taskKey, func(ctx context.Context) (resolution, error) {
-		began := time.Now()
-		result := r.newResolution(r.statManifest(ctx, ref))
-		result.TTL = max(result.TTL-time.Since(began), 0)
-		r.upstream.responses.put(key, tagCheck{resolution: result, local: current}, result.TTL, 0)
-		return result, nil
+	result, err := share(ctx, &r.m.tasks, r.key("check", d), func(ctx context.Context) (resolution, error) {
+		return r.checkUpstream(ctx, string(d), ""), nil
 	})
 	if err != nil {
 		return r.newResolution(remote.Manifest{}, err)

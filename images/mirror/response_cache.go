@@ -16,6 +16,8 @@ const (
 	entryOverhead = 1 << 10
 	// notFoundTTL is the longest time for which a 404 response is cached.
 	notFoundTTL = time.Minute
+	// digestTTL is how long it is remembered that the upstream has a manifest or a blob. A digest can't get out of date.
+	digestTTL = time.Minute
 )
 
 // responseCache holds an upstream's recent responses in memory, each with its own TTL. It is safe for concurrent use.
@@ -61,4 +63,12 @@ func (c *client) ttlFor(err error) time.Duration {
 		return min(c.Fresh, remote.DefaultBackoff)
 	}
 	return 0
+}
+
+// retryPause returns how long a download that has failed isn't repeated, since it costs much more than a check.
+func (c *client) retryPause() time.Duration {
+	if c.Fresh == 0 {
+		return remote.DefaultBackoff
+	}
+	return min(c.Fresh, remote.DefaultBackoff)
 }

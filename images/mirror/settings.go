@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"pier/images/remote"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/pattern"
 )
 
 // maxUpstreams bounds the number of upstreams in a cluster.
@@ -148,7 +150,7 @@ func (m *Mirror) checkedDocument(all Upstreams, u Upstream) (fsm.Document, error
 }
 
 // Check returns a *model.SettingError if an upstream is invalid, conflicts with the others in the local state, or would
-// detach a repository from an upstream that its tags still need.
+// detach a repository from an upstream that its tags still need. It can also return model.ErrNotFinalized.
 func (m *Mirror) Check(u Upstream) error {
 	return m.checkAmong(m.Upstreams(), u)
 }
@@ -160,9 +162,33 @@ func (m *Mirror) checkAmong(all Upstreams, u Upstream) error {
 	if err := all.checkNewPatterns(u); err != nil {
 		return err
 	}
+	if err := m.checkLevel(all, u); err != nil {
+		return err
+	}
 
 	return m.checkTransition(u, all.With(u),
 		"pull or delete these tags first, or remove their upstream with `pier upstream rm --force` and add it again")
+}
+
+// checkLevel refuses settings that nodes would take differently until the upgrade to level 6 is finalized.
+func (m *Mirror) checkLevel(all Upstreams, u Upstream) error {
+	if m.isFinalized() {
+		return nil
+	}
+	if u.AlsoPublic {
+		return model.ErrNotFinalized
+	}
+
+	stored, _ := all.Named(u.Name)
+	if len(u.Allow) == 0 && !stored.allowsAllNames() {
+		return model.InvalidSetting("allow", "until the upgrade is finalized, an empty list allows private repositories "+
+			"too; run `pier cluster finalize` first, or write ** to allow all repositories")
+	}
+	return nil
+}
+
+func (u Upstream) allowsAllNames() bool {
+	return len(u.Allow) == 0 || slices.Contains(u.Allow, pattern.All)
 }
 
 // Admit checks whether u can join the list, or replace the upstream that has the same name. It returns a
@@ -184,11 +210,11 @@ func (all Upstreams) Admit(u Upstream) error {
 
 	for _, other := range all {
 		bothFetch := !other.Offline && !u.Offline
-		separated := len(other.Allow) > 0 && len(u.Allow) > 0
+		separated := !other.ServesPublic() && !u.ServesPublic()
 
 		if other.Name != u.Name && other.As == u.As && bothFetch && !separated {
-			return model.InvalidSetting("as",
-				`%s has the same prefix; choose another prefix, or give both upstreams an "allow" list`, other.Name)
+			return model.InvalidSetting("as", `%s has the same prefix; choose another prefix, `+
+				`or give both upstreams an "allow" list without "also-public"`, other.Name)
 		}
 	}
 

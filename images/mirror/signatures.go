@@ -17,8 +17,8 @@ import (
 	"pier/internal/oci"
 )
 
-// signatureSource implements images.Upstream, through which the signature check fetches signatures. It uses the same
-// response cache as pulls do, so a refused client that keeps retrying causes no further requests to the upstream.
+// signatureSource implements images.Upstream, through which the signature check fetches signatures. It shares its
+// requests and cached responses with pulls.
 type signatureSource struct{ *Repository }
 
 // FetchSignatures stores the signatures of a manifest, and those of its current indexes.
@@ -48,7 +48,7 @@ func (s signatureSource) fetchSignaturesOf(ctx context.Context, d digest.Digest)
 		s.prefetchConfig(ctx, tag)
 	}
 
-	referrers, listErr := s.remoteReferrers(ctx, d, remote.LongTimeout)
+	referrers, listErr := s.remoteReferrers(ctx, d, remote.LongTimeout, false)
 	for _, bundle := range signatureBundles(referrers) {
 		if _, err := s.m.cfg.State.StatManifest(s.name, bundle); err != nil {
 			fetch(resolveRequest{Repo: s.name, Digest: bundle, Fetch: true}, "")

@@ -209,7 +209,7 @@ func (s *syncRun) candidates(ctx context.Context) ([]oci.Repo, error) {
 
 // Images lists the tags that a repository has at the upstream.
 func (s *syncRun) Images(ctx context.Context, repo string) ([]transfer.Image, error) {
-	tags, err := s.upstream.registry.Tags(ctx, s.repository(repo).remoteName())
+	tags, err := s.repository(repo).tagsToSync(ctx)
 
 	// A repository from the catalog may simply have no tags, but one that the settings name has to exist.
 	if errors.Is(err, remote.ErrNotFound) && !s.namesLiterally(oci.Repo(repo)) {
@@ -219,6 +219,22 @@ func (s *syncRun) Images(ctx context.Context, repo string) ([]transfer.Image, er
 	listed := transfer.ImagesOfTags(tags)
 	s.unmatched.recordListing(oci.Repo(repo), listed, err)
 	return listed, err
+}
+
+// tagsToSync lists the tags at the upstream. Only administrators see the result of a sync, so the error says if the
+// repository is private. Otherwise a migration would seem complete without it.
+func (r *Repository) tagsToSync(ctx context.Context) ([]oci.Tag, error) {
+	tags, err := r.viewer().Tags(ctx, r.remoteName())
+	isUnseen := errors.Is(err, remote.ErrNotFound) || (err == nil && len(tags) == 0)
+	if !isUnseen || !r.hidesAccount() {
+		return tags, err
+	}
+
+	hidden, err := r.upstream.registry.Tags(ctx, r.remoteName())
+	if len(hidden) > 0 {
+		return nil, errPrivate
+	}
+	return nil, err
 }
 
 // Referrers lists the referrers that an image has at the upstream, and remembers them for the end of the run.

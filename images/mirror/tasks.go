@@ -88,7 +88,10 @@ func (t *task) wait(ctx context.Context) error {
 // endsWithin waits until the task has ended or has run for the given time, and reports whether it has ended.
 func (t *task) endsWithin(ctx context.Context, limit time.Duration) bool {
 	_ = t.failureWithin(ctx, limit-time.Since(t.began))
+	return t.hasEnded()
+}
 
+func (t *task) hasEnded() bool {
 	select {
 	case <-t.done:
 		return true

@@ -50,7 +50,7 @@ type updateFailure struct {
 // and otherwise the reason why they should get the old one.
 func (u tagUpdate) advance(ctx context.Context) error {
 	failure, _, hasFailed := cached[updateFailure](u.upstream.responses, u.keyFor("failed update"))
-	if hasFailed && time.Since(failure.time) < min(u.upstream.Fresh, remote.DefaultBackoff) {
+	if hasFailed && time.Since(failure.time) < u.upstream.retryPause() {
 		return failure.err
 	}
 

@@ -41,11 +41,16 @@ type Upstream struct {
 	As string `json:"as"`
 	// Offline means that nothing is fetched. The upstream only maps names, and its repositories accept pushes.
 	Offline bool `json:"offline,omitempty"`
-	// Allow selects the repositories that may be mirrored. If it is empty, all may be.
+	// Allow selects the repositories that may be mirrored, even if they are private. If it is empty, those may be that
+	// the upstream shows to everyone.
 	Allow []string `json:"allow,omitempty"`
+	// AlsoPublic adds the repositories that the upstream shows to everyone to those in Allow. It needs command level 6.
+	AlsoPublic bool `json:"alsoPublic,omitempty"`
 
-	// Fresh is how long Pier serves a tag before it checks the tag at the upstream again.
+	// Fresh is how long Pier serves a tag before it checks the tag at the upstream again. With 0, each pull checks it.
 	Fresh time.Duration `json:"fresh"`
+	// KeepsFresh is false if Fresh may be formerFresh only because that was the default.
+	KeepsFresh bool `json:"keepsFresh,omitempty"`
 	// Delay is how long a tag keeps its old image in Pier after it has moved at the upstream.
 	Delay time.Duration `json:"delay,omitempty"`
 	// Timeout is how long a pull waits for the upstream before it gets a cached image instead.
@@ -72,24 +77,29 @@ func NewUpstream(typedName string) Upstream {
 		Name:    string(name),
 		URL:     address,
 		As:      name.LocalPrefix(),
-		Fresh:   time.Minute,
 		Timeout: 3 * time.Second,
 		Every:   time.Hour,
+
+		KeepsFresh: true,
 	}
+}
+
+// formerFresh was the default of Upstream.Fresh up to version 1.0.0-rc.1, which stored it like a chosen value.
+const formerFresh = time.Minute
+
+// finalized returns stored settings as they apply from command level 6 on.
+func (u Upstream) finalized() Upstream {
+	if !u.KeepsFresh && u.Fresh == formerFresh {
+		u.Fresh = 0
+	}
+
+	u.KeepsFresh = true
+	return u
 }
 
 // Host returns the upstream's name without its path.
 func (u Upstream) Host() string {
 	return remote.Name(u.Name).Host()
-}
-
-// ServesMoreThan reports whether u may serve images that it couldn't serve with the settings of old.
-func (u Upstream) ServesMoreThan(old Upstream) bool {
-	isNew := func(allowed string) bool { return !slices.Contains(old.Allow, allowed) }
-	allowsMore := len(old.Allow) > 0 && (len(u.Allow) == 0 || slices.ContainsFunc(u.Allow, isNew))
-
-	hasSameSource := u.User == old.User && withoutScheme(u.URL) == withoutScheme(old.URL)
-	return allowsMore || !hasSameSource || u.As != old.As || old.Offline
 }
 
 func withoutScheme(address string) string {
@@ -228,8 +238,19 @@ func (u Upstream) selects(patterns []string, repo oci.Repo) bool {
 	return false
 }
 
+// ServesPublic reports whether every repository that the upstream shows to everyone may be mirrored without a pattern.
+func (u Upstream) ServesPublic() bool {
+	return len(u.Allow) == 0 || u.AlsoPublic
+}
+
+// lists reports whether the allow list covers a repository, which may then be mirrored even if it is private.
+func (u Upstream) lists(repo oci.Repo) bool {
+	return u.selects(u.Allow, repo)
+}
+
+// allows reports whether a repository may be mirrored, at least if it turns out to be public.
 func (u Upstream) allows(repo oci.Repo) bool {
-	return len(u.Allow) == 0 || u.selects(u.Allow, repo)
+	return u.ServesPublic() || u.lists(repo)
 }
 
 // Upstreams are all upstreams of a cluster, ordered by name.
@@ -334,6 +355,12 @@ func (all Upstreams) expandShortName(name oci.Repo) oci.Repo {
 // Mirrors reports whether an upstream serves the registry with the host ns, or a part of that registry.
 func (all Upstreams) Mirrors(ns string) bool {
 	return ns != "" && all.hasHost(all.canonicalHost(ns))
+}
+
+// HasAllowList reports whether an allow list limits an upstream for the registry with the host ns.
+func (all Upstreams) HasAllowList(ns string) bool {
+	limited := slices.DeleteFunc(slices.Clone(all), Upstream.ServesPublic)
+	return limited.hasHost(all.canonicalHost(ns))
 }
 
 // PrefixOf returns the prefix below which Resolve puts the repositories of the registry with the host ns. The prefix is

@@ -37,7 +37,7 @@
 //     the owner of a namespace act outside it.
 //   - From the finalization on, a narrower policy lifts no protection of a broader one, whereas an exception does.
 //     Policies that are set together take effect together.
-//   - No fault makes a node serve a mirrored image that a policy, a delay or a purge withholds.
+//   - No fault makes a node serve a mirrored image that is private, or that a policy, a delay or a purge withholds.
 //   - The webhook announces each new finding in an acknowledged report, and none that is on the allowlist.
 //   - An export to another registry delivers no outdated image, and is complete if it says so.
 //   - A scanner's report replaces its last one, and survives on a mirrored image. No fault lets a scanner move a tag.

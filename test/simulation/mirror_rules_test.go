@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/fsm"
 	"pier/internal/oci"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
@@ -37,6 +38,15 @@ func (s *simulation) addMirrorRules(url string) {
 		request := client.UpstreamRequest{Name: path.Base(settings["as"]) + ".example", Settings: settings}
 		s.cluster.Must(call(s, via, client.AddUpstream, request))
 	}
+
+	guarded := s.serve("guarded-hub", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s.hub.accounts.Guard(w, r, s.hub)
+	}))
+	s.cluster.Must(call(s, via, client.AddUpstream, client.UpstreamRequest{
+		Name:     "account.example",
+		Settings: client.UpstreamSettings{"url": guarded, "as": "ruled/account", "user": upstream.User},
+		Password: upstream.Password,
+	}))
 
 	s.hub.key = cosign.NewKey()
 	s.cluster.Must(call(s, via, client.AddSigner, client.Signer{Name: "vendor", Keys: []string{s.hub.key.Public()}}))
@@ -111,6 +121,21 @@ func moveImmutableTagAtUpstream(s *simulation) bool {
 
 	s.publishForbiddenImage(newImage(release.Repo, release.Tag), "replaces an immutable tag")
 	s.requireGuestPulls(release, "an immutable mirrored tag has lost its image")
+	return true
+}
+
+// makeRepositoryPrivate hides a cached repository at the hub, and moves its tag. Pier's account can read the new image.
+func makeRepositoryPrivate(s *simulation) bool {
+	s.heal()
+	if s.anyNode().State().Level() < fsm.Level {
+		return false
+	}
+
+	public := s.cacheWithoutFaults("ruled/account", "latest")
+	s.hub.accounts.Hide(path.Base(public.Repo))
+
+	s.publishForbiddenImage(newImage(public.Repo, public.Tag), "is private")
+	s.requireGuestPulls(public, "an image is no longer served after its repository has become private")
 	return true
 }
 

@@ -58,6 +58,7 @@ var operations = []operation{
 
 	// The following operations are defined in mirror_rules_test.go.
 	{"mirror-immutable", 1, moveImmutableTagAtUpstream},
+	{"mirror-private", 1, makeRepositoryPrivate},
 	{"mirror-delay", 1, moveDelayedTag},
 	{"mirror-purge", 1, purgeMirroredImage},
 	{"mirror-signatures", 1, mirrorUnsignedImage},

@@ -24,6 +24,7 @@ type hub struct {
 	cached        []image // Pier may evict these only if the whole cluster is out of space
 	irreplaceable []image // the hub has deleted these or never had them, so Pier must never evict them
 
+	accounts upstream.Accounts // guards the hub's second address, for which Pier has credentials
 	withheld []withheldImage
 	key      cosign.Key // signs the hub's images
 	neighbor image      // a pushed image that shares a quota with mirrored ones

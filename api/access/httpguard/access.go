@@ -16,6 +16,7 @@ import (
 	"pier/images"
 	"pier/images/propose"
 	"pier/internal/cache"
+	"pier/internal/oci"
 	"pier/internal/outcome"
 	"pier/internal/pattern"
 )
@@ -44,6 +45,8 @@ type Config struct {
 	Dial sso.DialFunc
 	// Namespaces returns the upstream registries that are currently mirrored. It may be nil if there are none.
 	Namespaces func() Namespaces
+	// Withholds reports whether the settings of an upstream keep a stored repository from being pulled. It may be nil.
+	Withholds func(oci.Repo) bool
 	// Outcomes receives the results of the logins through identity providers. It may be nil.
 	Outcomes *outcome.Tracker
 }

@@ -167,7 +167,16 @@ func (s *Session) prefixes(right auth.Right) []string {
 }
 
 // MayPull reports whether the caller may pull the repository, regardless of its token's scopes.
-func (s *Session) MayPull(repo oci.Repo) bool { return s.may(auth.Pull, repo) }
+func (s *Session) MayPull(repo oci.Repo) bool { return s.may(auth.Pull, repo) && !s.Hides(repo) }
+
+// Hides reports whether a repository has to look as if it didn't exist, because its upstream doesn't allow it. Those
+// who may delete the repository still see it, so that they can clean up.
+func (s *Session) Hides(repo oci.Repo) bool {
+	if s.control == nil || s.control.Withholds == nil {
+		return false
+	}
+	return s.control.Withholds(repo) && !s.MayDelete(repo)
+}
 
 // MayPush reports whether the caller may push to the repository, regardless of its token's scopes.
 func (s *Session) MayPush(repo oci.Repo) bool { return s.may(auth.Push, repo) }

@@ -32,6 +32,17 @@ type UpstreamForm struct {
 	Publishes bool
 }
 
+// Selection returns the value with which the visitor confirms the form's Blocks.
+func (f UpstreamForm) Selection() string { return Selection(f.Values) }
+
+// Selection identifies the repositories that an upstream's settings select. It is never empty.
+func Selection(settings map[string]string) string {
+	if settings["allow"] == "" || settings["also-public"] != "" {
+		return settings["allow"] + " (public)"
+	}
+	return settings["allow"]
+}
+
 // Origin describes where a mirrored repository comes from. Home is the repository's name at the upstream registry.
 type Origin struct{ Upstream, Home string }
 

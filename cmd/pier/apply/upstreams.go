@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"pier/api/client"
@@ -84,15 +85,20 @@ func (p upstreamPlanner) restrictions(planned []Change) []Change {
 	for _, c := range planned {
 		old, exists := p.stored.Named(c.Name)
 
-		allowed := allowedByBoth(old.Allow, p.settings[c.Name].Allow)
+		both := allowedByBoth(old, p.settings[c.Name])
 		if c.Action == actionRemove {
-			allowed = []string{placeholder}
+			both = mirror.Upstream{Allow: []string{placeholder}}
 		}
-		if !exists || slices.Equal(allowed, old.Allow) {
+		if !exists || (slices.Equal(both.Allow, old.Allow) && both.ServesPublic() == old.ServesPublic()) {
 			continue
 		}
 
-		settings := client.UpstreamSettings{"allow": strings.Join(allowed, " ")}
+		settings := client.UpstreamSettings{
+			"allow":       strings.Join(both.Allow, " "),
+			"also-public": strconv.FormatBool(both.AlsoPublic),
+		}
+		omitUnchangedSelection(settings, old, both)
+
 		step := Change{Action: c.Action, Kind: c.Kind, Name: c.Name, Interim: true, stage: stageNarrow}
 		p.queue(&step, client.SetUpstream, client.UpstreamRequest{Name: c.Name, Settings: settings})
 		steps = append(steps, step)
@@ -100,19 +106,34 @@ func (p upstreamPlanner) restrictions(planned []Change) []Change {
 	return steps
 }
 
-// allowedByBoth returns an allow list that has only repositories that are in both the old and the new one.
-func allowedByBoth(old, now []string) []string {
-	allowsAll := func(list []string) bool { return len(list) == 0 || slices.Contains(list, pattern.All) }
-
-	switch both := intersection(old, now); {
-	case allowsAll(now):
+// allowedByBoth returns the fields Allow and AlsoPublic for only those repositories that both upstreams allow.
+func allowedByBoth(old, now mirror.Upstream) mirror.Upstream {
+	switch {
+	case slices.Contains(now.Allow, pattern.All):
 		return old
-	case allowsAll(old):
+	case slices.Contains(old.Allow, pattern.All):
 		return now
-	case len(both) == 0:
-		return []string{placeholder}
-	default:
-		return both
+	}
+
+	both := mirror.Upstream{Allow: intersection(old.Allow, now.Allow)}
+	servesPublic := old.ServesPublic() && now.ServesPublic()
+
+	if len(both.Allow) > 0 {
+		both.AlsoPublic = servesPublic
+	} else if !servesPublic {
+		both.Allow = []string{placeholder}
+	}
+	return both
+}
+
+// omitUnchangedSelection removes "allow" and "also-public" from a request if they stay empty. During a rolling upgrade,
+// the nodes of the previous version would refuse them.
+func omitUnchangedSelection(settings client.UpstreamSettings, old, now mirror.Upstream) {
+	if len(old.Allow) == 0 && len(now.Allow) == 0 {
+		delete(settings, "allow")
+	}
+	if !old.AlsoPublic && !now.AlsoPublic {
+		delete(settings, "also-public")
 	}
 }
 
@@ -200,11 +221,6 @@ func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 			u.URL = old.URL
 		}
 
-		// A node refuses to empty a list, so the pattern for all repositories stands in for an omitted key.
-		if len(old.Allow) > 0 && len(u.Allow) == 0 {
-			u.Allow = []string{pattern.All}
-		}
-
 		c.Details = differences(old.Settings(), u.Settings())
 		call = client.SetUpstream
 	}
@@ -229,10 +245,7 @@ func (p upstreamPlanner) put(c *Change, _ *Upstream, entry Upstream) error {
 	}
 	request.Settings["url"] = u.URL
 
-	request.Settings["allow"] = strings.Join(u.Allow, " ")
-	if len(u.Allow) == 0 {
-		delete(request.Settings, "allow")
-	}
+	omitUnchangedSelection(request.Settings, old, u)
 
 	if keepsPassword {
 		// The settings are validated here too, and only the node knows the password.

@@ -12,6 +12,7 @@ import (
 	"pier/images/remote"
 	"pier/images/webhook"
 	"pier/internal/egress"
+	"pier/internal/pattern"
 )
 
 type hook struct {
@@ -152,5 +153,14 @@ func (t *translation) addUpstream(p project, r registry) {
 		entry.Settings["user"] = user
 		entry.PasswordFile = t.needSecret(p.Name+".password", user)
 	}
+
+	// Harbor serves whatever its credentials can read. A public project would publish that, so there it takes a decision.
+	hasCredentials := r.Type == "aws-ecr" || r.Credential.User != ""
+	if hasCredentials && p.Metadata["public"] == "true" {
+		omit(file, "the private images behind the public proxy cache %q; to serve them, set allow and also-public", p.Name)
+	} else if hasCredentials {
+		entry.Settings["allow"] = pattern.All
+	}
+
 	file.Upstreams = append(file.Upstreams, entry)
 }

@@ -91,8 +91,7 @@ var mistakesInForms = []formMistakes{
 	{
 		"root", "/-/upstream/edit", "upstream", "POST /-/upstream/add", "name=a.test",
 		"name=! name=a@b as=A user=a delay=x limit=x limit=5 ahead=A ahead=&tags=a tags=[&ahead=a platform=x&ahead=a " +
-			"every=0s allow=A fresh=x timeout=9d url=https://a?b url=https://a@b ca=x offline=true&delay=1h " +
-			"allow=,&user=a&password=b",
+			"every=0s allow=A fresh=x timeout=9d url=https://a?b url=https://a@b ca=x offline=true&delay=1h",
 	},
 	{
 		"root", "/pay/app", "add-tag", "POST /-/tag/add", "repository=pay/app&digest=sha256:" + strings.Repeat("0", 64),

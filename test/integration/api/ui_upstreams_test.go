@@ -1,10 +1,8 @@
 package api
 
 import (
-	"strings"
 	"testing"
 
-	"pier/api/client"
 	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 )
@@ -53,48 +51,35 @@ func TestUpstreamFormAsksBeforeItPublishesPrivateImages(t *testing.T) {
 			return submit(f, n, "/-/upstream/add", root, append(fields, "user=me", "password=swordfish")...)
 		}
 
-		f.Seen(add("name=192.0.2.1", "as=public/vendor"), 200, `name="publish"`, `action="/-/upstream/add"`, "!swordfish")
+		private := []string{"name=192.0.2.1", "as=public/vendor", "allow=acme/*"}
+		f.Seen(add(private...), 200, `name="publish"`, `action="/-/upstream/add"`, "!swordfish")
 		f.See(n, "/-/upstreams", 200, root, "!192.0.2.1")
 
-		f.Want(add("name=192.0.2.1", "as=public/vendor", "publish=yes"), 303, "")
-		f.Want(add("name=192.0.2.2", "as=private"), 303, "")
+		f.Want(add(append(private, "publish=yes")...), 303, "")
+		f.Want(add("name=192.0.2.2", "as=private", "allow=acme/*"), 303, "")
+		f.Want(add("name=192.0.2.3", "as=public/open"), 303, "")
 	})
 }
 
-func TestEmptyAllowListOpensNoUpstream(t *testing.T) {
+func TestUpstreamFormSetsAndClearsTheSelection(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		f := apitest.WithPages(t, 1, nil)
 		n := f.Nodes[0]
 		f.User("root")
 		root := logIn(f, n, "root")
 
-		const name, advice = "127.0.0.1:1", "write **"
-		wantRefusal := func(path string, settings client.UpstreamSettings) {
-			t.Helper()
-
-			got := f.Admin(path, client.UpstreamRequest{Name: "http://" + name, Settings: settings, Password: "secret"})
-			if got.StatusCode != 400 || !strings.Contains(string(got.Content), advice) {
-				t.Errorf("%s with %q = %d %s, want 400 and %q", path, settings, got.StatusCode, got.Content, advice)
-			}
-		}
-		save := func(path, allow string) apitest.Answer {
-			return submit(f, n, path, root, "name=http://"+name, "as=hub", "user=me", "password=secret", "allow="+allow,
-				"form=upstream", "form-page=/-/upstream/edit")
+		const name, also = "127.0.0.1:1", "Also allowed"
+		save := func(path string, fields ...string) {
+			f.Want(submit(f, n, path, root, append(fields, "name=http://"+name, "as=hub")...), 303, "")
 		}
 
-		// A script's empty value is suspect even for a new upstream, but a form's blank field isn't.
-		wantRefusal(client.AddUpstream.Path, client.UpstreamSettings{"user": "me", "allow": ""})
-		f.Want(save("/-/upstream/add", ""), 303, "")
-		f.Want(save("/-/upstream/set", ""), 303, "")
-		f.Want(save("/-/upstream/set", "lib/*"), 303, "")
+		save("/-/upstream/add", "allow=lib/*", "also-public=true")
+		f.See(n, "/-/upstream?name="+name, 200, root, "lib/*", also)
 
-		for _, empty := range []string{"", " ", ","} {
-			wantRefusal(client.SetUpstream.Path, client.UpstreamSettings{"allow": empty})
-			f.Seen(save("/-/upstream/set", empty), 400, advice)
-		}
-		f.See(n, "/-/upstream?name="+name, 200, root, "lib/*")
+		save("/-/upstream/set", "allow=lib/*")
+		f.See(n, "/-/upstream?name="+name, 200, root, "lib/*", "!"+also)
 
-		f.Want(save("/-/upstream/set", "**"), 303, "")
+		save("/-/upstream/set", "allow=")
 		f.See(n, "/-/upstream?name="+name, 200, root, "!lib/*")
 	})
 }

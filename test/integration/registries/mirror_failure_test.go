@@ -19,11 +19,11 @@ import (
 	"pier/test/kit/upstream"
 )
 
-func TestUpstream404KeepsCachedTagsAndIsRememberedBriefly(t *testing.T) {
+func TestUpstream404KeepsCachedTagsAndIsRememberedWhileFresh(t *testing.T) {
 	tier.Full(t)
 
 	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 3, nil)
+		s := start(t, 3, freshForAMinute)
 		img := s.publish("app", "1", 1000)
 		s.Must(s.Nodes[0].Pull(img))
 		s.hub.Delete("app", img.Digest.String())
@@ -364,7 +364,7 @@ func TestBrokenRepositoryDoesNotEndASyncRun(t *testing.T) {
 
 func TestNewSecretAppliesRightAfterARefusedLogin(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 1, func(u *mirror.Upstream) { u.User, u.Password = "robot", "revoked" })
+		s := start(t, 1, withPrivateImages)
 		img := s.publish("app", "1", 10)
 		s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 			if _, password, _ := r.BasicAuth(); password != "renewed" {

@@ -220,13 +220,15 @@ func TestRangeOfAnUncachedLayerIsServed(t *testing.T) {
 	})
 }
 
-// The cache must check a tag at the upstream only once a minute, and with HEAD, because Docker Hub's rate limit counts
-// only GET requests for manifests.
-func TestTagIsCheckedOnceAMinute(t *testing.T) {
+func freshForAMinute(u *mirror.Upstream) { u.Fresh = time.Minute }
+
+// The cache must not check a tag at the upstream while it is fresh. It checks with HEAD, because Docker Hub's rate
+// limit counts only GET requests for manifests.
+func TestTagIsNotCheckedWhileFresh(t *testing.T) {
 	tier.Full(t)
 
 	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 3, nil)
+		s := start(t, 3, freshForAMinute)
 		old := s.publish("app", "latest", 1000)
 		for _, x := range s.Nodes {
 			s.Must(x.Pull(old))

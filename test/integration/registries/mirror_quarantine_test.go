@@ -102,10 +102,11 @@ func TestQuarantineNeedsAScanOfEachPlatform(t *testing.T) {
 		q.scan(parts[0])
 		time.Sleep(time.Second)
 
-		before := q.hub.Count()
+		downloads := func() int { return q.hub.Count() - q.hub.Count("HEAD", "/manifests/v1") }
+		before := downloads()
 		q.wantRefused(index)
-		if extra := q.hub.Count() - before; extra > 0 {
-			t.Errorf("repeating a refused pull sent %d requests to the upstream, want none", extra)
+		if extra := downloads() - before; extra > 0 {
+			t.Errorf("repeating a refused pull sent %d requests besides the checks of its tag, want none", extra)
 		}
 
 		q.scan(parts[1])

@@ -147,7 +147,7 @@ func TestExcludedRepositoryIsNeitherServedNorChanged(t *testing.T) {
 
 		for _, path := range []string{tagPath(private), blobPath(private, largestLayer(private)),
 			"/v2/hub/private/tags/list"} {
-			s.get(path, http.StatusForbidden, "allow list now excludes it")
+			s.get(path, http.StatusNotFound, "--allow")
 		}
 
 		mount := "/v2/mine/blobs/uploads/?from=hub/private&mount=" + largestLayer(private).String()
@@ -162,7 +162,7 @@ func TestExcludedRepositoryIsNeitherServedNorChanged(t *testing.T) {
 			err    error
 			want   string
 		}{
-			{"rename", renameErr, "allow list now excludes it"},
+			{"rename", renameErr, "--allow"},
 			{"push", pushErr, "is a read-only mirror"},
 			{"remove the upstream", removeErr, "repositories that its allow list excludes"},
 		} {

@@ -138,7 +138,7 @@ func (a *tokenService) guard(w http.ResponseWriter, r *http.Request, next http.H
 
 func TestTokensAreReusedUntilTheyExpire(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 1, func(u *mirror.Upstream) { u.User, u.Password = "acme", "hunter2" })
+		s := start(t, 1, withPrivateImages)
 		tokens := &tokenService{}
 		tokens.realm = s.serve(tokens)
 		s.hub.Fail(tokens.guard)
@@ -164,7 +164,7 @@ func TestTokensAreReusedUntilTheyExpire(t *testing.T) {
 func TestCredentialsAreNotSentToRedirectTargets(t *testing.T) {
 	for _, scheme := range []string{"Basic", "Bearer"} {
 		bubble.Run(t, scheme, func(t *testing.T) {
-			s := start(t, 1, func(u *mirror.Upstream) { u.User, u.Password = "acme", "hunter2" })
+			s := start(t, 1, withPrivateImages)
 			img := s.publish("app", "1", 1000)
 			tokens := &tokenService{}
 			tokens.realm = s.serve(tokens)

@@ -51,7 +51,7 @@ func TestMirroredImagesNeedSignatures(t *testing.T) {
 	tier.Full(t)
 
 	bubble.Test(t, func(t *testing.T) {
-		s := start(t, 3, nil)
+		s := start(t, 3, freshForAMinute)
 		key := s.demandSignatures()
 		index, platforms := s.publishIndex("app", "1", "amd64", "arm64")
 		old, unsigned := s.publish("app", "old", 100), s.publish("app", "debug", 100)

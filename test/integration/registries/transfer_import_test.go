@@ -205,7 +205,7 @@ func TestImportAddsLayersThatAFormerCacheLacks(t *testing.T) {
 	inBubble(t, func(t *testing.T, s importSite) {
 		x := s.Nodes[0]
 		s.Must(client.AddUpstream.Run(t.Context(), x.Control(), client.UpstreamRequest{
-			Name: "hub", Settings: client.UpstreamSettings{"offline": "true"},
+			Name: "hub", Settings: client.UpstreamSettings{"offline": "true", "allow": "**"},
 		}))
 		_, err := x.Images().Gate.ProposeContent(t.Context(), propose.Internal("test"), fsm.CopyManifest{
 			Upstream: "hub", Put: fsm.PutManifest{

@@ -79,9 +79,14 @@ func (s *profileSite) address() string {
 }
 
 func (s *profileSite) addUpstream() {
+	settings := client.UpstreamSettings{"as": string(s.method), "user": s.user, "fresh": freshFor.String()}
+	if s.user != "" {
+		settings["allow"] = "**"
+	}
+
 	change, err := client.AddUpstream.Do(s.t.Context(), s.node.Control(), client.UpstreamRequest{
 		Name:     s.address(),
-		Settings: client.UpstreamSettings{"as": string(s.method), "user": s.user, "fresh": freshFor.String()},
+		Settings: settings,
 		Password: s.password,
 	})
 	s.must(err)

@@ -15,7 +15,7 @@ func newFinalize(s *cli.Session) *cobra.Command {
 		Short: "Finish an upgrade, so that its new features can be used",
 		Long: "Until an upgrade is finalized, you can restart the nodes with the previous version. The cluster\n" +
 			"finalizes an upgrade by itself after all nodes have run the new version for seven days, unless\n" +
-			"policies would become so much stricter that they block pulls. `pier doctor` lists those policies.",
+			"policies or upstreams would become so much stricter that they block pulls. `pier doctor` lists them.",
 		Example: "  pier cluster finalize",
 		Args:    cobra.NoArgs,
 		RunE:    s.RunQuery(client.FinalizeUpgrade, cli.PrintLine("the upgrade is finalized")),
@@ -44,6 +44,17 @@ func finalization(s *cli.Session, _ []string) (cli.Effect, error) {
 	}
 
 	for _, policy := range stricter {
+		if policy.Upstream != "" {
+			effect.Summary += "\n" + policy.Upstream + " would stop serving the cached repositories that aren't known to be " +
+				"public, unless --allow covers them"
+			effect.OnlyAtTerminal = false
+
+			for _, name := range policy.Withheld {
+				effect.Details = append(effect.Details, name+" could no longer be pulled")
+			}
+			continue
+		}
+
 		effect.Details = append(effect.Details, policy.Pattern+" gains "+strings.Join(policy.Rules, ", "))
 		if policy.Blocked != "" {
 			effect.Summary += "\nthe policy of " + policy.Pattern + " may then block pulls, such as of " + policy.Blocked

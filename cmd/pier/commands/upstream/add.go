@@ -19,10 +19,11 @@ const upstreamAddHelp = "NAME is the registry's host, such as docker.io or old.l
 	"another prefix. Mirrored repositories don't accept pushes, and repositories that were\n" +
 	"pushed to Pier are never overwritten.\n\n" +
 	"With --ahead, Pier also syncs whole repositories on a schedule. To migrate from a\n" +
-	"registry, add it with --as / --ahead '**', and finish with `pier upstream rm`.\n\n" +
-	"Anyone with the pull permission on the mirrored repositories can read everything that\n" +
-	"--user can read at the upstream; use --allow to restrict that. The password is stored\n" +
-	"unencrypted in the cluster's state, so use a token that can only pull.\n\n" +
+	"registry, add it with --as / --allow '**' --ahead '**', and finish with `pier upstream rm`.\n\n" +
+	"Pier mirrors only what the upstream shows to everyone, even with --user. Private\n" +
+	"repositories need an --allow list that covers them, and --also-public adds the public\n" +
+	"ones to that list. The password is stored unencrypted in the cluster's state, so use a\n" +
+	"token that can only pull.\n\n" +
 	dryRunHelp
 
 func newAdd(s *cli.Session) *cobra.Command {
@@ -33,9 +34,10 @@ func newAdd(s *cli.Session) *cobra.Command {
 		Short: "Add a pull-through cache or a mirror of another registry",
 		Long:  upstreamAddHelp,
 		Example: "  pier upstream add docker.io --user acme --password-file hub.txt\n" +
+			"  pier upstream add ghcr.io --user acme --password-file gh.txt --allow 'acme/**' --also-public\n" +
 			"  pier upstream add quay.io --delay 3d\n" +
 			"  pier upstream add docker.io --offline --as /\n" +
-			"  pier upstream add old.lan:5000 --as / --ahead '**' --dry-run",
+			"  pier upstream add old.lan:5000 --as / --allow '**' --ahead '**' --dry-run",
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return addUpstream(s, args[0], flags)

@@ -30,8 +30,9 @@ func (u *upstreamFlags) add(cmd *cobra.Command) {
 	flags.String("as", "", "prefix for the names of the mirrored repositories, or / for none (default NAME)")
 	flags.Bool("offline", false, "never contact the upstream; fill its repositories by pushing or importing")
 	flags.StringSlice("allow", nil,
-		"mirror only the repositories that match these patterns, such as 'library/*' (default all)")
-	flags.String("fresh", "", "how long a cached tag is served before Pier checks the upstream again (default 1m)")
+		"mirror only the repositories that match these patterns, even private ones (default all public ones)")
+	flags.Bool("also-public", false, "with --allow, also mirror every repository that the upstream shows to everyone")
+	flags.String("fresh", "", "how long a cached tag is served before Pier checks the upstream again (default 0s)")
 	flags.String("delay", "", "how long to keep serving the old image after a tag changes upstream, such as 3d")
 	flags.String("timeout", "", "how long a pull waits for each response from the upstream (default 3s)")
 	flags.String("limit", "", "cache size above which the least recently pulled images are evicted, such as 500GiB")
@@ -61,10 +62,6 @@ func (u *upstreamFlags) request(cmd *cobra.Command, name string) (client.Upstrea
 		} else {
 			settings[setting] = flag.Value.String()
 		}
-	}
-
-	if allow, isGiven := settings["allow"]; isGiven && strings.TrimSpace(allow) == "" {
-		return client.UpstreamRequest{}, cli.UsageError("--allow is empty; to allow all repositories, write --allow '**'")
 	}
 
 	if file := settings["ca"]; file != "" {

@@ -5,7 +5,7 @@ import (
 	"pier/cmd/pier/cli"
 )
 
-// confirmReaders says who gains access to the images that an upstream's credentials can read, and asks before those
+// confirmReaders says who gains access to the private images that an upstream may serve, and asks before those
 // become public. A dry run may always proceed.
 func confirmReaders(s *cli.Session, request client.UpstreamRequest) (proceed bool, err error) {
 	preview := client.UpstreamReadersRequest{Steps: []client.UpstreamStep{request.Preview()}}

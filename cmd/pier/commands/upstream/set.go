@@ -18,8 +18,8 @@ func newSet(s *cli.Session) *cobra.Command {
 		Use:   "set NAME",
 		Short: "Change the settings of an upstream",
 		Long: "Settings that you leave out keep their values. An empty value, as in --delay '', restores the\n" +
-			"default. The exception is --allow, which needs '**' to allow all repositories. You can't change\n" +
-			"--as, because the prefix is part of the names of the mirrored repositories.\n\n" + dryRunHelp,
+			"default. You can't change --as, because the prefix is part of the names of the mirrored\n" +
+			"repositories.\n\n" + dryRunHelp,
 		Example: "  pier upstream set docker.io --limit 500GiB\n  pier upstream set docker.io --password-file hub.txt",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {

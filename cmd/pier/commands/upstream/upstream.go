@@ -12,7 +12,8 @@ import (
 func New() *cobra.Command {
 	s := &cli.Session{Completions: cli.Completions{"NAME": upstreamNames, "IMAGE": heldImages}}
 	return s.Group("upstream", "Cache or mirror another registry, such as Docker Hub",
-		"  pier upstream add docker.io\n  pier upstream add old.lan:5000 --as / --ahead '**'\n  pier upstream ls",
+		"  pier upstream add docker.io\n  pier upstream add old.lan:5000 --as / --allow '**' --ahead '**'\n"+
+			"  pier upstream ls",
 		newAdd(s), newList(s), newSet(s), newTest(s), newSync(s), newAccept(s), newUnblock(s), newRemove(s))
 }
 

@@ -383,7 +383,7 @@ func TestMigrationFromDistributionPreservesImages(t *testing.T) {
 			}
 			return err
 		})
-		pier(t, node, 0, "upstream", "add", old.address, "--as", "/", "--ahead", "**", "--user", "alice",
+		pier(t, node, 0, "upstream", "add", old.address, "--as", "/", "--allow", "**", "--ahead", "**", "--user", "alice",
 			"--password-file", filepath.Join(dir, "password"))
 		if got, err := here.pull("team/app49", ":1.20"); strings.Join(got, " ") != digests["team/app49:1.20"] || err != nil {
 			t.Errorf("digests from a pull during the migration = %v, %v, want those of the old registry", got, err)
