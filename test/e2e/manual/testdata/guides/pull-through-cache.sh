@@ -1,6 +1,7 @@
 other_registry registry-1.docker.io
 hub() { "$@" --data-dir /var/lib/registry-1.docker.io; }
 hub user acme
+hub access grant anonymous pull 'library/**'
 echo "$PASSWORD" >hub.txt
 REGISTRY=registry-1.docker.io log_in acme
 REGISTRY=registry-1.docker.io push library/alpine:3 library/busybox:1.{36,37}
@@ -14,7 +15,6 @@ pier upstream add quay.io --offline
 mkdir /etc/containerd
 keys yes
 #> before pier upstream ls docker.io
-pier upstream set docker.io --fresh 1s
 REGISTRY=registry-1.docker.io push library/alpine:3
 moved() { crane digest registry.lan:5000/docker.io/library/alpine:3 && prints WAITING pier upstream ls docker.io; }
 await moved
