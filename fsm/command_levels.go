@@ -65,6 +65,7 @@ var levelTable = [Level + 1]struct{ migrate func(*change) }{
 	//   - Immutable tags, signers, signed tags, gates and keep-tags add up, whatever the patterns of their policies.
 	//   - A tag's history marks only restores and rollbacks as returns, and records their hour.
 	//   - A restored repository records when that happened, and pushing the same image again keeps a tag's mark.
+	//   - An upstream without an allow list serves only public repositories, whose records go with the last of their name.
 	levelLeases: {},
 }
 
