@@ -24,7 +24,7 @@ var publicRoutes = []string{
 	"GET /healthz", "HEAD /healthz", "GET /readyz", "HEAD /readyz",
 	// The logins.
 	"GET /token", "POST /token", "GET /-/login", "POST /-/login", "POST /-/logout",
-	"GET /-/login/provider", "GET /-/login/callback", "GET /api/v1/login",
+	"GET /-/login/provider", "GET /-/login/callback", "GET /api/v1/login", "POST /api/v1/logout",
 	// The Connect page and the CA, with the style sheet and the choice of a language, which the login page needs too.
 	"GET /-/connect", "GET /-/connect/ca.pem", "GET /api/v1/ca", "GET /-/assets/", "POST /-/preferences",
 }
