@@ -172,6 +172,11 @@ var promiseTests = map[string][]string{
 		"promises.TestRemovedNodeServesNothingWhenItsRemovalReturns",
 		"promises.TestRevocationNamesTheNodesThatItCannotBind",
 	},
+	"Access ends with a logout": {
+		"api.TestDismissedUserLosesAccessWithinAnHour",
+		"promises.TestRotatedRefreshTokenSurvivesAChangeOfLeader",
+		"promises.TestLogoutHoldsOnACutOffNodeWhenItReturns",
+	},
 	"gets an unsigned image": {
 		"images.TestOnlySignedImagesArePulled",
 		"images.TestRuntimeNeedsASignatureEvenIfItsAccountMayPush",
