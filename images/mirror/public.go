@@ -28,6 +28,8 @@ import (
 const (
 	// proofsAtOnce is how many stored repositories of one upstream are checked at a time.
 	proofsAtOnce = 16
+	// imagesPerProof is how many of a repository's images the upstream is asked for, until it shows one.
+	imagesPerProof = 5
 	// reviewTimeout bounds one review of an upstream's stored repositories. The next review continues where it has ended.
 	reviewTimeout = 10 * time.Second
 )
@@ -62,7 +64,7 @@ func (r *Repository) confirmBlob(ctx context.Context, d digest.Digest) error {
 // repository as public. After any other, it removes that record, because the content may be private.
 func (r *Repository) recordSource(ctx context.Context) error {
 	if !r.viewer().HasCredentials() {
-		return r.m.recordPublic(ctx, r.upstream.Upstream, r.name)
+		return r.recordAnonymousSource(ctx)
 	}
 
 	if _, found, err := r.m.cfg.State.Document(fsm.KindPublic, string(r.name)); !found {
@@ -74,6 +76,26 @@ func (r *Repository) recordSource(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// recordAnonymousSource records the repository as public, unless that would publish images which the account may have
+// fetched earlier, and which the upstream doesn't show to everyone.
+func (r *Repository) recordAnonymousSource(ctx context.Context) error {
+	u := r.upstream.Upstream
+	if r.m.isRecordedPublic(u, r.name) {
+		return nil
+	}
+
+	if r.upstream.isFinalized && len(r.someStoredImages()) > 0 {
+		err := r.provePublic(ctx)
+		if err != nil && u.lists(r.name) {
+			return nil // The allow list serves the repository without a record.
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return r.m.recordPublic(ctx, u, r.name)
 }
 
 // isRecordedPublic reports whether a repository has a record from this upstream, whose name is the document's body.
@@ -92,42 +114,48 @@ func (m *Mirror) recordPublic(ctx context.Context, u Upstream, name oci.Repo) er
 	return err
 }
 
-// provePublic asks the upstream anonymously for a manifest of a stored repository. A list of tags wouldn't do, because
-// some registries show names to everyone. It fails with remote.ErrNotFound or a *remote.Error.
+// provePublic asks the upstream anonymously for images that the repository has stored. The name alone wouldn't do,
+// because a public repository may have taken it over, and some registries show names to everyone. It fails with
+// remote.ErrNotFound or a *remote.Error.
 func (r *Repository) provePublic(ctx context.Context) error {
 	public := r.upstream.public
 
-	if stored := r.anyStoredImage(); stored != "" {
-		_, err := public.StatManifest(ctx, r.remoteName(), stored.String())
-		if !errors.Is(err, remote.ErrNotFound) {
+	references := r.someStoredImages()
+	if len(references) == 0 {
+		tags, err := public.Tags(ctx, r.remoteName())
+		if err != nil {
 			return err
+		}
+		if len(tags) > 0 {
+			references = []string{string(tags[0])}
 		}
 	}
 
-	// The upstream may have deleted that image.
-	tags, err := public.Tags(ctx, r.remoteName())
-	if err != nil {
-		return err
+	for _, reference := range references {
+		// The upstream may have deleted an image.
+		if err := public.ProveManifest(ctx, r.remoteName(), reference); !errors.Is(err, remote.ErrNotFound) {
+			return err
+		}
 	}
-	if len(tags) == 0 {
-		return remote.ErrNotFound
-	}
-
-	_, err = public.StatManifest(ctx, r.remoteName(), string(tags[0]))
-	return err
+	return remote.ErrNotFound
 }
 
-// anyStoredImage returns the digest of one of the repository's images, or "" if it finds none.
-func (r *Repository) anyStoredImage() digest.Digest {
+// someStoredImages returns the digests of up to imagesPerProof of the repository's images, the tagged ones first.
+func (r *Repository) someStoredImages() []string {
 	state := r.m.cfg.State
 
+	var digests []string
 	for image := range state.AllTaggedImages(r.name, "", func(oci.Tag) bool { return true }) {
-		return image.Digest
+		if digests = append(digests, image.Digest.String()); len(digests) == imagesPerProof {
+			return digests
+		}
 	}
 	for image := range state.AllUntagged(r.name) {
-		return image.Digest
+		if digests = append(digests, image.Digest.String()); len(digests) == imagesPerProof {
+			return digests
+		}
 	}
-	return ""
+	return digests
 }
 
 // withoutPublic returns those of an upstream's stored repositories that can't be shown to be public before ctx ends. It

@@ -28,6 +28,13 @@ func (c *Client) seesOnlyPublic() bool {
 	return c.account != nil
 }
 
+// ProveManifest returns nil if the registry shows a manifest to this client's own credentials. Unlike StatManifest, it
+// never lets the account help a public client. It fails with ErrNotFound or an *Error.
+func (c *Client) ProveManifest(ctx context.Context, repo, ref string) error {
+	_, err := c.statDirectly(ctx, repo, ref, false)
+	return err
+}
+
 // statPublicManifest looks a manifest up anonymously. While the rate limit for strangers prevents that, the account
 // looks it up, and an anonymous list of tags has to show afterwards that the repository is still public.
 func (c *Client) statPublicManifest(ctx context.Context, repo, ref string, trustsHead bool) (Manifest, error) {

@@ -192,13 +192,13 @@ func TestPullProvesThatAStoredRepositoryIsPublic(t *testing.T) {
 		accounts := s.guardHub()
 		img := s.publish("app", "1", 100)
 		s.Must(s.Nodes[0].Pull(img))
+		s.Must(s.Nodes[0].Pull(s.publish("app", "2", 100)))
 
 		s.hub.Fail(upstream.Status(http.StatusBadGateway))
 		s.changeUpstream(client.UpstreamSettings{"allow": ""})
 		s.get(tagPath(img), http.StatusServiceUnavailable, "502")
 
-		// The upstream no longer has the stored image, but shows another one.
-		s.publish("app", "2", 100)
+		// The upstream no longer has the first stored image, but shows the second.
 		s.hub.Delete("app", img.Digest.String())
 		s.hub.Fail(accounts.Guard)
 		time.Sleep(time.Minute)
@@ -207,6 +207,42 @@ func TestPullProvesThatAStoredRepositoryIsPublic(t *testing.T) {
 }
 
 // A stranger must not be able to tell a private repository, cached or not, from one that doesn't exist.
+func TestPublicNameDoesNotPublishStoredPrivateImages(t *testing.T) {
+	for name, change := range map[string]func(*site, harness.Image){
+		"a public repository takes the name": func(s *site, secret harness.Image) {
+			s.hub.Delete("app", secret.Digest.String())
+			s.publish("app", "public", 100)
+			s.guardHub()
+		},
+		"strangers get names, but no manifests": func(s *site, _ harness.Image) {
+			accounts := s.guardHub()
+			s.hub.Fail(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+				if r.Header.Get("Authorization") == "Bearer stranger" && strings.Contains(r.URL.Path, "/manifests/") {
+					w.WriteHeader(http.StatusTooManyRequests)
+					return
+				}
+				accounts.Guard(w, r, next)
+			})
+		},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			s := start(t, 1, withPrivateImages)
+			s.guardHub("app")
+			secret := s.publish("app", "1", 100)
+			s.Must(s.Nodes[0].Pull(secret))
+			s.changeUpstream(client.UpstreamSettings{"allow": ""})
+
+			change(s, secret)
+			time.Sleep(time.Minute)
+			_, _, _ = s.Nodes[0].Do(http.MethodGet, "/v2/hub/app/manifests/public", nil)
+
+			if err := s.Nodes[0].PullDigests(secret); err == nil {
+				t.Error("the private image is served, want a refusal")
+			}
+		})
+	}
+}
+
 func TestRefusalsDoNotRevealPrivateRepositories(t *testing.T) {
 	for name, allow := range map[string]string{"no list": "", "another list": "other"} {
 		bubble.Run(t, name, func(t *testing.T) {
