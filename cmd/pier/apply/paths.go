@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"pier/internal/disk"
 )
 
 // locator returns the file to open for a path, or an error if that file may not be read.
@@ -47,10 +49,17 @@ func locate(path, dir string, allowed []string, remedy string) (string, error) {
 	isHidden := func(part string) bool { return strings.HasPrefix(part, ".") && !strings.HasPrefix(part, "..") }
 
 	parts, isBelow := partsBelow(dir, target)
-	if (isBelow && !slices.ContainsFunc(parts, isHidden)) || slices.ContainsFunc(allowed, isAllowed) {
+	isOwn := isBelow && !slices.ContainsFunc(parts, isHidden) && !isNodeData(target)
+	if isOwn || slices.ContainsFunc(allowed, isAllowed) {
 		return target, nil
 	}
-	return "", fmt.Errorf("%s is hidden, or lies outside the directory of the YAML file%s", path, remedy)
+	return "", fmt.Errorf("%s is hidden, is a node's data, or lies outside the directory of the YAML file%s", path, remedy)
+}
+
+// isNodeData reports whether a file is in a node's data directory, as the cluster secret is.
+func isNodeData(path string) bool {
+	dir := filepath.Dir(path)
+	return dir != path && (disk.DataMark.IsIn(dir) || isNodeData(dir))
 }
 
 // realPath returns the absolute path of an existing file, without symbolic links.

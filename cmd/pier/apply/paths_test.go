@@ -6,12 +6,17 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"pier/internal/disk"
 )
 
 func TestYAMLFileNamesOnlyFilesThatBelongToIt(t *testing.T) {
 	t.Chdir(t.TempDir())
 
-	for _, name := range []string{"home/key", "run/secret", "repo/secrets/a", "repo/.git/config", "repo/..data/b"} {
+	for _, name := range []string{
+		"home/key", "run/secret", "repo/secrets/a", "repo/.git/config", "repo/..data/b",
+		"repo/data/cluster.secret", "repo/data/" + string(disk.DataMark),
+	} {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, []byte("x"), 0o600)); err != nil {
 			t.Fatal(err)
 		}
@@ -28,6 +33,7 @@ func TestYAMLFileNamesOnlyFilesThatBelongToIt(t *testing.T) {
 	for path, want := range map[string]bool{
 		"secrets/a": true, "b": true, absolute("repo/secrets/a"): true, "../run/secret": true, absolute("run/secret"): true,
 		"../home/key": false, absolute("home/key"): false, "out": false, ".git/config": false, "git": false,
+		"data/cluster.secret": false,
 	} {
 		if _, err := SecretFile(path).read(options.locateSecret); (err == nil) != want || errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("reading %s = %v, want success: %t", path, err, want)
