@@ -13,8 +13,8 @@ import (
 func TestEveryDocumentKindHasGoldenFile(t *testing.T) {
 	// These kinds aren't stored as JSON, so test/e2e/upgrade or the golden files of their commands cover them instead.
 	notJSON := []string{
-		"allowlist", "delegated", "login-groups", "paused", "project", "public", "removed", "robot-login",
-		"robot-namespace", "robot-use", "signer",
+		"allowlist", "delegated", "login-groups", "logouts", "paused", "project", "public", "removed", "robot-login",
+		"robot-namespace", "robot-use", "signer", "standing",
 	}
 
 	declaration := regexp.MustCompile(`\bKind[A-Z]\w* += "([^"]+)"`)

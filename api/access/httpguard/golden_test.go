@@ -8,4 +8,5 @@ import (
 
 func TestReleasedFormats(t *testing.T) {
 	golden.JSON[relayedCaller](t, "message-relayed-caller")
+	golden.JSON[Renewal](t, "document-renewal")
 }

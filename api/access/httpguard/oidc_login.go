@@ -189,33 +189,35 @@ func (a *authenticator) redeem(
 		return auth.Caller{}, &sso.RejectedError{Reason: "the token's nonce belongs to another login"}
 	}
 
-	user, err := a.userFromResponse(ctx, snap, provider, claims, tokens.Access)
+	claims, isComplete, err := a.completeClaims(ctx, provider, claims, tokens.Access)
 	if err != nil {
-		return auth.Caller{}, err
-	}
-	return a.bindings.control.Renewals.begin(ctx, user, tokens.Refresh, claims.Expires)
-}
-
-// userFromResponse is like userFromClaims, for claims that the provider has sent to this node with an access token.
-func (a *authenticator) userFromResponse(
-	ctx context.Context, snap *Snapshot, provider sso.Provider, claims sso.Claims, accessToken string,
-) (auth.Caller, error) {
-	// A provider that never lets Pier read UserInfo has nothing to add. Any other failure ends the login, because the
-	// user and the user's personal tokens would otherwise lose their groups.
-	claims, err := a.issuers.AddUserInfo(ctx, provider, claims, accessToken)
-	mayLackGroups := errors.Is(err, sso.ErrUserInfoRefused)
-	if mayLackGroups {
-		a.bindings.control.logger.Warn("using only the claims of the ID token", "provider", provider.Name, "err", err)
-	} else if err != nil {
 		return auth.Caller{}, err
 	}
 
 	user, err := a.userFromClaims(ctx, snap, provider, claims)
-	if !mayLackGroups && !provider.ListsGroups(claims) {
+	if isComplete && !provider.ListsGroups(claims) {
 		// Some providers omit the claim once the user has left the last group.
 		a.bindings.logOutIfExcluded(ctx, err)
 	}
-	return user, err
+	if err != nil {
+		return auth.Caller{}, err
+	}
+
+	return a.bindings.control.Renewals.begin(ctx, user, tokens.Refresh, claims.Expires)
+}
+
+// completeClaims adds what the provider's UserInfo endpoint knows. A provider that never lets Pier read that endpoint
+// has nothing to add, and isComplete is then false. Any other failure is an error, because the user and the user's
+// personal tokens would otherwise lose their groups.
+func (a *authenticator) completeClaims(
+	ctx context.Context, provider sso.Provider, claims sso.Claims, accessToken string,
+) (completed sso.Claims, isComplete bool, err error) {
+	claims, err = a.issuers.AddUserInfo(ctx, provider, claims, accessToken)
+	if errors.Is(err, sso.ErrUserInfoRefused) {
+		a.logger.Warn("using only the claims of the ID token", "provider", provider.Name, "err", err)
+		return claims, false, nil
+	}
+	return claims, err == nil, err
 }
 
 // openIDProvider returns the OpenID provider with the given name. The name may be empty if there is only one provider.

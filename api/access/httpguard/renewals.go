@@ -232,7 +232,11 @@ func (rs *Renewals) ask(ctx context.Context, snap *Snapshot, p sso.Provider, use
 		return answer
 	}
 
-	_, answer.err = c.userFromResponse(ctx, snap, p, claims, tokens.Access)
+	// Unlike at a login, missing groups revoke nothing for good, because a renewed ID token may have fewer claims.
+	claims, _, answer.err = c.completeClaims(ctx, p, claims, tokens.Access)
+	if answer.err == nil {
+		_, answer.err = c.userFromClaims(ctx, snap, p, claims)
+	}
 	return answer
 }
 

@@ -36,7 +36,7 @@ func newOffice(t *testing.T) office {
 }
 
 func (o office) configure(change func(*client.Provider)) {
-	provider := o.company.Provider()
+	provider := apitest.ProviderOf(o.company)
 	change(&provider)
 	o.Want(o.Admin("/access/provider/add", client.ProviderRequest{Provider: provider, Replace: true}), 200, "")
 }
@@ -52,7 +52,7 @@ func (o office) remote(session string, warnings *[]string) *client.Client {
 func (o office) logIn(name string) (session string) {
 	o.Helper()
 
-	login, err := o.remote("", new([]string)).FinishLogin(o.Context(), o.company.Code(name))
+	login, err := o.remote("", new([]string)).FinishLogin(o.Context(), apitest.CodeOf(name))
 	o.Must(nil, err)
 	return login.Token
 }
@@ -191,6 +191,22 @@ func TestRenewalLogsOutAUserWhoHasLeftTheRequiredGroup(t *testing.T) {
 		o.pass(time.Hour)
 		o.wantPush("outside the required group", "ops/app", 401, "carol", carol.session, carol.token)
 		o.wantFinding("")
+	})
+}
+
+func TestRenewalWithoutTheGroupsClaimOnlySuspends(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		o := newOffice(t)
+		o.configure(func(p *client.Provider) { p.RequireGroups = []string{"dev"} })
+		carol := o.hire("carol")
+
+		o.company.Employ("carol")
+		o.pass(time.Hour)
+		o.wantPush("without the claim", "team/app", 401, "carol", carol.session, carol.token)
+
+		o.company.Employ("carol", "dev")
+		o.logIn("carol")
+		o.wantPush("after a login", "team/app", 202, "carol", carol.session, carol.token)
 	})
 }
 

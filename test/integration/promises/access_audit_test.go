@@ -100,6 +100,8 @@ var callsWithoutRow = []string{
 	"/access/provider/check", "/access/provider/plan", "/upstream/readers",
 	"/access/provider/test", "/access/trust/test", "/cluster/join", "/cluster/serve-stale", "/in-use/test",
 	"/policy/test", "/policies/test", "/upstream/check", "/upstream/plan", "/upstream/test", "/webhook/test",
+	// A logout is recorded in the log of its node, as a login is.
+	"/logout",
 	// These succeed only with a working upstream or certificate authority.
 	"/acme/renew", "/upstream/accept", "/upstream/sync", "/upstream/unblock",
 	// These need an S3 server; see the files bucket_*.go.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/test/kit/apitest"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 	"pier/test/kit/ociclient"
@@ -32,7 +33,7 @@ func startFirm(c *harness.Cluster) firm {
 
 	ctx, admin := c.T.Context(), c.Nodes[0].Control()
 	c.Must(client.AddUser.Run(ctx, admin, client.UserRequest{Name: "root", Password: "root's own"}))
-	c.Must(client.AddProvider.Run(ctx, admin, client.ProviderRequest{Provider: f.company.Provider()}))
+	c.Must(client.AddProvider.Run(ctx, admin, client.ProviderRequest{Provider: apitest.ProviderOf(f.company)}))
 	c.Must(client.AddGrant.Run(ctx, admin, client.Grant{Subject: "authenticated", Right: "pull", Pattern: "**"}))
 	return f
 }
@@ -43,7 +44,7 @@ func (f firm) remote(x *harness.Node, login client.Login, warn func(string)) *cl
 
 func (f firm) logIn(name string) client.Login {
 	f.company.Employ(name)
-	login, err := f.remote(f.Nodes[0], client.Login{}, nil).FinishLogin(f.T.Context(), f.company.Code(name))
+	login, err := f.remote(f.Nodes[0], client.Login{}, nil).FinishLogin(f.T.Context(), apitest.CodeOf(name))
 	f.Must(err)
 	return login
 }

@@ -9,6 +9,7 @@ import (
 // the OpenAPI document marks as readOnly have no case: they have no effect, so that clients can send back a response.
 var inputsWithoutCase = map[string]string{
 	"/acme/renew names":        "needs an ACME server on real sockets; see test/integration/acme",
+	"/logout token":            "needs a token from a login; see TestLogoutEndsOnlyItsOwnSession",
 	"/collection/now stepwise": stepReason,
 	"/policy/run stepwise":     stepReason,
 

@@ -12,8 +12,6 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/oauth2-proxy/mockoidc"
-
-	"pier/api/client"
 )
 
 // Nonce is the nonce in all ID tokens of a Company.
@@ -76,16 +74,6 @@ func NewCompany(t testing.TB, lis net.Listener) *Company {
 	return c
 }
 
-// Provider returns the settings with which Pier uses the Company under the name "corp", with all its groups.
-func (c *Company) Provider() client.Provider {
-	return client.Provider{Name: "corp", OIDC: &client.OIDC{Issuer: c.URL, ClientID: "pier", Insecure: true, All: true}}
-}
-
-// Code returns what a browser brings back from a user's login.
-func (c *Company) Code(user string) client.LoginCode {
-	return client.LoginCode{Provider: "corp", Code: user, Redirect: "http://127.0.0.1/", Verifier: "v", Nonce: Nonce}
-}
-
 // Behave replaces the Company's behavior.
 func (c *Company) Behave(b Behavior) {
 	c.mu.Lock()
@@ -93,11 +81,11 @@ func (c *Company) Behave(b Behavior) {
 	c.behavior = b
 }
 
-// Employ adds a user, or replaces the user's groups.
+// Employ adds a user, or replaces the user's groups. The claim is null for a user without groups.
 func (c *Company) Employ(user string, groups ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.groups[user] = append([]string{}, groups...)
+	c.groups[user] = groups
 }
 
 // Dismiss deletes a user.
