@@ -82,8 +82,8 @@ func (a *API) addMissingResets(ctx context.Context) {
 // the errors of propose.Log.Propose.
 func (a *API) ReportRobotUses(ctx context.Context) error { return a.access.RobotUses.Report(ctx) }
 
-// FinishRenewals waits until the running renewals of OpenID logins have stored their tokens, or until ctx ends, and lets
-// no other begin. Call it before the node stops.
+// FinishRenewals waits until the running renewals of OpenID logins have stored their tokens, or until ctx ends, and
+// lets no other begin. Call it before the node stops.
 func (a *API) FinishRenewals(ctx context.Context) { a.access.Renewals.Finish(ctx) }
 
 // recordHistory measures the disk usage regularly until ctx is canceled. It saves the history once per history.Step,

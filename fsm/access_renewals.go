@@ -11,7 +11,7 @@ const (
 	StandingRenewed Standing = "renewed"
 	// StandingLapsing means that the user's refresh token is gone, so that only a login can avert a suspension.
 	StandingLapsing Standing = "lapsing"
-	// StandingSuspended means that the user's sessions and personal tokens don't work until the provider confirms the user.
+	// StandingSuspended means that the user's sessions and personal tokens are refused until the next confirmation.
 	StandingSuspended Standing = "suspended"
 )
 

@@ -59,7 +59,8 @@ func TestOnlyANewStandingChangesTheAccessRules(t *testing.T) {
 
 		changes, standing := s.AccessVersion() != before, accessOf(t, s).Standing("alice")
 		if changes != step.changes || standing != step.standing || len(invites) != step.invites {
-			t.Errorf("the rules change: %t, with the standing %q and %d invites, want %+v", changes, standing, len(invites), step)
+			t.Errorf("the rules change: %t, with the standing %q and %d invites, want %+v",
+				changes, standing, len(invites), step)
 		}
 		if _, err := do(t, s, cmd); !errors.Is(err, ErrDocumentChanged) {
 			t.Errorf("a command for an outdated record = %v, want ErrDocumentChanged", err)

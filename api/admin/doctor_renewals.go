@@ -108,7 +108,8 @@ func checkUnrenewedTokens(provider string, stored fsm.Access, now time.Time) []c
 
 	var users []string
 	for _, user := range stored.Principals {
-		if user.Provider == provider && stored.Standing(user.Name) == "" && slices.ContainsFunc(user.Tokens, outlastsSession) {
+		isUnchecked := user.Provider == provider && stored.Standing(user.Name) == ""
+		if isUnchecked && slices.ContainsFunc(user.Tokens, outlastsSession) {
 			users = append(users, user.Name)
 		}
 	}

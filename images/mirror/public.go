@@ -86,7 +86,12 @@ func (r *Repository) recordAnonymousSource(ctx context.Context) error {
 		return nil
 	}
 
-	if r.upstream.isFinalized && len(r.someStoredImages()) > 0 {
+	stored, err := r.someStoredImages()
+	if err != nil {
+		return err
+	}
+
+	if r.upstream.isFinalized && len(stored) > 0 {
 		err := r.provePublic(ctx)
 		if err != nil && u.lists(r.name) {
 			return nil // The allow list serves the repository without a record.
@@ -120,7 +125,11 @@ func (m *Mirror) recordPublic(ctx context.Context, u Upstream, name oci.Repo) er
 func (r *Repository) provePublic(ctx context.Context) error {
 	public := r.upstream.public
 
-	references := r.someStoredImages()
+	references, err := r.someStoredImages()
+	if err != nil {
+		return err
+	}
+
 	if len(references) == 0 {
 		tags, err := public.Tags(ctx, r.remoteName())
 		if err != nil {
@@ -140,22 +149,26 @@ func (r *Repository) provePublic(ctx context.Context) error {
 	return remote.ErrNotFound
 }
 
-// someStoredImages returns the digests of up to imagesPerProof of the repository's images, the tagged ones first.
-func (r *Repository) someStoredImages() []string {
+// someStoredImages returns the digests of up to imagesPerProof of the repository's images, the tagged ones first. It
+// fails only if the state can't be read.
+func (r *Repository) someStoredImages() ([]string, error) {
 	state := r.m.cfg.State
 
 	var digests []string
-	for image := range state.AllTaggedImages(r.name, "", func(oci.Tag) bool { return true }) {
-		if digests = append(digests, image.Digest.String()); len(digests) == imagesPerProof {
-			return digests
+	for image, err := range state.AllTaggedImages(r.name, "", func(oci.Tag) bool { return true }) {
+		if err != nil || len(digests) == imagesPerProof {
+			return digests, images.IgnoreUnknown(err)
 		}
+		digests = append(digests, image.Digest.String())
 	}
-	for image := range state.AllUntagged(r.name) {
-		if digests = append(digests, image.Digest.String()); len(digests) == imagesPerProof {
-			return digests
+
+	for image, err := range state.AllUntagged(r.name) {
+		if err != nil || len(digests) == imagesPerProof {
+			return digests, images.IgnoreUnknown(err)
 		}
+		digests = append(digests, image.Digest.String())
 	}
-	return digests
+	return digests, nil
 }
 
 // withoutPublic returns those of an upstream's stored repositories that can't be shown to be public before ctx ends. It

@@ -62,7 +62,8 @@ func (c *Control) endSession(ctx context.Context, info *request.Info, owner auth
 	})
 
 	if errors.Is(err, model.ErrNotFinalized) {
-		info.Advise([]string{"a copy of these credentials stays valid, because the cluster's upgrade isn't finalized yet"}, "")
+		const warning = "a copy of these credentials stays valid, because the cluster's upgrade isn't finalized yet"
+		info.Advise([]string{warning}, "")
 		return nil
 	}
 	return err

@@ -65,7 +65,7 @@ func (r *Renewal) confirm(now, expires time.Time) {
 	r.UserRefused = false
 }
 
-// postpone notes that an attempt begins. Unless it succeeds, the next one follows the later, the longer they have failed.
+// postpone notes that an attempt begins. The pause before the next one grows for as long as they fail.
 func (r *Renewal) postpone(now time.Time) {
 	r.FailingSince = cmp.Or(r.FailingSince, now)
 	r.Due = now.Add(min(max(now.Sub(r.FailingSince)/4, minRetryDelay), maxRenewalInterval))
@@ -82,8 +82,8 @@ func (r *Renewal) hasLapsed(now time.Time) bool {
 	return now.Sub(r.Confirmed) >= MaxUnconfirmed && (r.Failure != "" || r.RefreshToken == "")
 }
 
-// HasCredentials reports whether the user may have a session or a personal token that hasn't expired. The provider isn't
-// asked about other users.
+// HasCredentials reports whether the user may have a session or a personal token that hasn't expired. The provider
+// isn't asked about other users.
 func (r *Renewal) HasCredentials(snap *Snapshot, now time.Time) bool {
 	account, _ := snap.Permissions.Find(r.User)
 	isValid := func(token auth.PersonalToken) bool { return now.Before(token.Expires) }

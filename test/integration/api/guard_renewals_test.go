@@ -85,7 +85,8 @@ func (o office) wantPush(when, repo string, status int, name string, secrets ...
 	for i, secret := range secrets {
 		got := o.DoOn(o.Nodes[1], "POST", "/v2/"+repo+"/blobs/uploads/", nil, apitest.BasicOf(name, secret))
 		if got.StatusCode != status {
-			o.Errorf("%s, %s's push to %s with secret %d = %d %s, want %d", when, name, repo, i, got.StatusCode, got.Content, status)
+			o.Errorf("%s, %s's push to %s with secret %d = %d %s, want %d",
+				when, name, repo, i, got.StatusCode, got.Content, status)
 		}
 	}
 }
@@ -293,7 +294,9 @@ func TestTokensLastAsLongAsASessionWithoutARefreshToken(t *testing.T) {
 
 		token, err := client.AddToken.Do(t.Context(), api, client.TokenRequest{Name: "laptop"})
 		o.Must(nil, err)
-		if life := time.Until(token.Expires); life > 12*time.Hour || !strings.Contains(strings.Join(warnings, ""), "12 hours") {
+
+		life := time.Until(token.Expires)
+		if life > 12*time.Hour || !strings.Contains(strings.Join(warnings, ""), "12 hours") {
 			t.Errorf("the token lasts %v with the warnings %q, want 12 hours and the reason", life, warnings)
 		}
 		o.wantFinding("")

@@ -51,7 +51,8 @@ func (f firm) logIn(name string) client.Login {
 
 // hire logs a user in, and returns a personal token of that user.
 func (f firm) hire(name string) client.PersonalToken {
-	token, err := client.AddToken.Do(f.T.Context(), f.remote(f.Nodes[0], f.logIn(name), nil), client.TokenRequest{Name: "a"})
+	api := f.remote(f.Nodes[0], f.logIn(name), nil)
+	token, err := client.AddToken.Do(f.T.Context(), api, client.TokenRequest{Name: "a"})
 	f.Must(err)
 	return token
 }
@@ -158,9 +159,11 @@ func TestLogoutHoldsOnACutOffNodeWhenItReturns(t *testing.T) {
 
 		leader, x := f.Leader(), f.Follower()
 		cutOff(f.Cluster, x)
-		f.Must(client.LogOut.Run(t.Context(), f.remote(leader, client.Login{}, nil), client.LogoutRequest{Token: ended.Token}))
+		api := f.remote(leader, client.Login{}, nil)
+		f.Must(client.LogOut.Run(t.Context(), api, client.LogoutRequest{Token: ended.Token}))
 
-		if accepts(x, "carol", ended.Token) || accepts(leader, "carol", ended.Token) || !accepts(leader, "carol", other.Token) {
+		stillWorks := accepts(x, "carol", ended.Token) || accepts(leader, "carol", ended.Token)
+		if stillWorks || !accepts(leader, "carol", other.Token) {
 			t.Error("after the logout, a node accepts its token, or the other session has ended; want neither")
 		}
 		f.Net.Heal()
