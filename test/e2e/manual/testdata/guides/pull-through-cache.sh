@@ -1,7 +1,7 @@
 other_registry registry-1.docker.io
 hub() { "$@" --data-dir /var/lib/registry-1.docker.io; }
 hub user acme
-hub access grant anonymous pull 'library/**'
+hub pier access grant anonymous pull 'library/**'
 echo "$PASSWORD" >hub.txt
 REGISTRY=registry-1.docker.io log_in acme
 REGISTRY=registry-1.docker.io push library/alpine:3 library/busybox:1.{36,37}

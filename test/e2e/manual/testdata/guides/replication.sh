@@ -27,7 +27,7 @@ attach team/app:1
 
 oras login cloud.example.org --username ci --password-stdin <cloud.txt
 REGISTRY=cloud.example.org push acme/web:1
-#> after pier robot add
+#> after (umask 077; pier robot add
 oras login hq.lan --username replicator --password-stdin <replicator.txt
 unset PIER_DATA_DIR
 #> background pier export https://cloud.example.org 'team/**' --as acme --user ci --password-file cloud.txt --follow
