@@ -5,6 +5,7 @@ package clients
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -17,16 +18,19 @@ import (
 type buildKit struct{ kit }
 
 func newBuildKit(t *testing.T, k kit) client {
-	b := buildKit{k.withClusterCA()}
+	b := buildKit{k}
 	if err := os.WriteFile(filepath.Join(b.home, "noise"), image.RandomBytes(200<<10), 0o644); err != nil {
 		t.Fatal(err)
 	}
 
 	dir := daemonDir(t)
 	address := "unix://" + dir + "/sock"
-	b.env = append(b.env, "BUILDKIT_HOST="+address)
 
-	background(t, dir, "buildkitd", "env", append(b.env, "buildkitd", "--root", dir, "--addr", address,
+	// Only the daemon knows the CA, as the manual recommends.
+	daemonEnv := slices.Clone(k.withClusterCA().env)
+	b.env = append(b.env, "BUILDKIT_HOST="+address, "BUILDKIT_NO_CLIENT_TOKEN=true")
+
+	background(t, dir, "buildkitd", "env", append(daemonEnv, "buildkitd", "--root", dir, "--addr", address,
 		"--otel-socket-path", dir+"/otel", "--containerd-worker=false", "--oci-worker-net", "host")...)
 	wait.Until(t, time.Minute, "buildkitd responds", func() error {
 		_, err := b.run("buildctl", "debug", "workers")
