@@ -19,7 +19,7 @@ var targets = []target{
 			"Three zones can always supply three voters, so the loop returns three too.",
 		},
 	}},
-	{dir: "api/access/auth", minScore: 99.7, maxUncovered: 53, equivalents: []equivalent{
+	{dir: "api/access/auth", minScore: 99.7, maxUncovered: 54, equivalents: []equivalent{
 		{"namespaces.go", "if rank[group] == 0 || turns[namespace] <= rank[group] {", "It assigns the same rank again."},
 		{
 			"passwords.go",

@@ -3,6 +3,7 @@ package auth
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
@@ -75,7 +76,10 @@ func TestRevalidationExplainsASuspension(t *testing.T) {
 
 	_, err := NewAuthenticator(time.Now, nil, Hasher{}).Revalidate(t.Context(), perms, login, "192.0.2.1")
 	if _, ok := errors.AsType[*SuspendedError](err); !ok || !errors.Is(err, ErrWrongLogin) {
-		t.Errorf("Revalidate = %v, want a *SuspendedError that matches ErrWrongLogin", err)
+		t.Fatalf("Revalidate = %v, want a *SuspendedError that matches ErrWrongLogin", err)
+	}
+	if !strings.Contains(err.Error(), "sso no longer confirms the user carol") {
+		t.Errorf("the message is %q, want it to name the provider and the user", err)
 	}
 }
 
