@@ -21,7 +21,7 @@ func TestRuntimesOfAPusherGetOnlySignedImages(t *testing.T) {
 	secret := must(runOn("node1", "sh", "-c", "pier robot add ci --grant 'push:prod/**' 2>/dev/null"))
 	trustNodes(t)
 
-	ci := newBuildKit(t, newKit(t)).(buildKit)
+	ci := newBuildKit(t, newKit(t).withClusterCA()).(buildKit)
 	ci.env = append(ci.env, "COSIGN_PASSWORD=", "REGISTRY_AUTH_FILE="+filepath.Join(ci.home, ".docker", "config.json"))
 	ci.kit = withOfflineGrype(t, ci.kit)
 	for _, address := range node[:2] {

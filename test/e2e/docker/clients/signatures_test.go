@@ -47,7 +47,7 @@ func TestOnlySignedImagesArePulled(t *testing.T) {
 		signer, policy := "release", `prod/\*\*`
 		if image == "prod/checked:1" {
 			sign(signer, image, bundle)
-			signer, policy = "checked", "prod/checked"
+			signer, policy = "checked", `prod/checked and prod/\*\*`
 		}
 		for _, engine := range []string{"docker", "podman"} {
 			refusedWith(t, cluster.env, engine+", unsigned image",
@@ -124,7 +124,7 @@ func TestAttachmentsOfASignedBuildNeedNoSignature(t *testing.T) {
 	must(runOn("node1", "pier", "access", "grant", "kubelet", "pull", "prod/**"))
 	trustNodes(t)
 
-	ci := newBuildKit(t, newKit(t)).(buildKit)
+	ci := newBuildKit(t, newKit(t).withClusterCA()).(buildKit)
 	ci.env = append(ci.env, "COSIGN_PASSWORD=")
 	must(ci.login(node[0], "root", passwordOf("root")))
 	must(ci.run("cosign", "generate-key-pair"))
