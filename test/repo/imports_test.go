@@ -28,6 +28,7 @@ var arrows = map[string][]string{
 	"internal/peerstats": {"internal/model", "internal/timing"},
 	"internal/boltfile":  {"internal/disk"},
 	"internal/s3":        {"internal/cafile", "internal/egress", "internal/timing", "internal/wait"},
+	"internal/textfile":  {"internal/units"},
 	"fsm":                {},
 	"cluster/transport":  {},
 	"cluster/raftlog":    {},
@@ -183,6 +184,7 @@ var arrows = map[string][]string{
 	"test/kit/cosign":    {"test/kit/image"},
 	"test/kit/image":     {},
 	"test/kit/golden":    {},
+	"test/kit/saved":     {},
 	"test/kit/statefile": {},
 	"test/kit/stranger":  {},
 	"test/kit/testca":    {},
@@ -202,7 +204,7 @@ var tools = []string{
 	"test/kit/diff", "test/kit/tier", "test/kit/ramdisk", "test/kit/statefile",
 	"test/kit/bubble", "test/kit/testca", "test/kit/faultnet", "test/kit/image", "test/kit/oidc", "test/kit/ports",
 	"test/kit/cosign", "test/kit/golden", "test/kit/stranger", "test/kit/upstream", "test/kit/wait",
-	"test/kit/buildkit",
+	"test/kit/buildkit", "test/kit/saved",
 }
 
 // This test checks the table of allowed imports itself, so that a new entry can't allow an import from a higher layer.

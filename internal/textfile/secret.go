@@ -1,0 +1,68 @@
+package textfile
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"unicode"
+)
+
+// MaxSecret is the maximum size of a secret, in bytes.
+const MaxSecret = 64 << 10
+
+var (
+	errNotText = errors.New("this isn't UTF-8 text; save the file with the encoding UTF-8")
+	errControl = errors.New("the secret contains a control character or a byte order mark; remove it")
+)
+
+// Secret returns the password, token or secret URL on the first line of r, as Trim leaves it. It doesn't wait for more
+// than that line, so r may be a terminal. It fails if the line is empty or too long, or isn't UTF-8 text without
+// control characters. Errors call the input name, and never quote it.
+func Secret(name string, r io.Reader) (string, error) {
+	line, err := bufio.NewReader(io.LimitReader(NewReader(r), MaxSecret+1)).ReadString('\n')
+	if err != nil && !errors.Is(err, io.EOF) {
+		return "", fmt.Errorf("read %s: %w", name, err)
+	}
+	if len(line) > MaxSecret {
+		return "", fmt.Errorf("%s is too large for a secret; check that it is the right file", name)
+	}
+
+	return File{Name: name, Text: line}.Secret()
+}
+
+// ReadSecret is like Secret, for the file at path. It wraps the errors of os.Open.
+func ReadSecret(path string) (string, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = f.Close() }()
+
+	return Secret(path, f)
+}
+
+// Secret returns the whole file as one secret, which may have many lines, as Google's JSON keys do. Otherwise, it is
+// like the function Secret.
+func (f File) Secret() (string, error) {
+	if err := f.Check(); err != nil {
+		return "", err
+	}
+
+	secret := Trim(f.Text)
+	if secret == "" {
+		return "", f.Errorf(1, "the secret is empty; put it on the first line")
+	}
+
+	for i, line := range strings.Split(f.Text, "\n") {
+		if strings.ContainsFunc(Trim(line), isInvisible) {
+			return "", f.Errorf(i+1, "%w", errControl)
+		}
+	}
+
+	return secret, nil
+}
+
+func isInvisible(r rune) bool { return (unicode.IsControl(r) && r != '\t') || r == byteOrderMark }
