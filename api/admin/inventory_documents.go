@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"encoding/json"
-	"encoding/pem"
 	"maps"
 	"slices"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 	"pier/images"
 	"pier/images/mirror"
 	"pier/images/webhook"
+	"pier/internal/cafile"
 )
 
 // documentSummary is what the inventory shows of one document.
@@ -258,11 +258,11 @@ func summarizeWebhook(hook webhook.Webhook) documentSummary {
 
 // certificateFingerprints returns the SHA-256 fingerprints of the certificates in a PEM text.
 func certificateFingerprints(text string) string {
+	certificates, _ := cafile.Certificates(text) // These are the certificates that are trusted, even after an error.
+
 	var fingerprints []string
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type == "CERTIFICATE" {
-			fingerprints = append(fingerprints, digest.FromBytes(block.Bytes).Encoded())
-		}
+	for _, certificate := range certificates {
+		fingerprints = append(fingerprints, digest.FromBytes(certificate.Raw).Encoded())
 	}
 
 	return sortedList(fingerprints)

@@ -2,10 +2,8 @@ package certs
 
 import (
 	"context"
-	"crypto/x509"
 	"fmt"
 	"log/slog"
-	"os"
 	"strings"
 	"time"
 
@@ -39,33 +37,14 @@ func fromACME(cfg ACMEConfig, logger *slog.Logger) (*acme.Manager, error) {
 	cfg.Logger = logger
 
 	if cfg.CAFile != "" {
-		roots, err := systemRootsWith(cfg.CAFile)
+		ca, err := cafile.ReadCA(cfg.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("acme-ca-file: %w", err)
 		}
-		cfg.Roots = roots
+		cfg.Roots = cafile.SystemRootsWith(ca)
 	}
 
 	return acme.New(cfg.Config)
-}
-
-// systemRootsWith returns a pool that contains the CAs in a PEM file, plus the system's CAs if they are available.
-func systemRootsWith(caFile string) (*x509.CertPool, error) {
-	pem, err := os.ReadFile(caFile)
-	if err != nil {
-		return nil, err
-	}
-
-	roots, err := x509.SystemCertPool()
-	if err != nil {
-		roots = x509.NewCertPool()
-	}
-
-	if err := cafile.AddTo(roots, string(pem)); err != nil {
-		return nil, fmt.Errorf("%s: %w", caFile, err)
-	}
-
-	return roots, nil
 }
 
 // ACMEStore implements acme.Store by keeping the ACME account and certificates as named documents in the replicated

@@ -1,13 +1,11 @@
 package certs
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -30,27 +28,27 @@ type Certificate struct {
 // If a replacement is unusable, expired or not yet valid, or has lost all names, the previous certificate stays in use,
 // and Fault returns the reason.
 func FromFiles(certFile, keyFile string, now func() time.Time, logger *slog.Logger) (*Certificate, error) {
-	var loadedCert, loadedKey []byte
+	var loaded string
 	var loadedNames []string
 
 	load := func() (*tls.Certificate, error) {
-		certPEM, certErr := os.ReadFile(certFile)
-		keyPEM, keyErr := os.ReadFile(keyFile)
-		if err := errors.Join(certErr, keyErr); err != nil {
+		chain, chainErr := cafile.ReadFile(certFile)
+		key, keyErr := cafile.ReadFile(keyFile)
+		if err := errors.Join(chainErr, keyErr); err != nil {
 			return nil, err
 		}
 
-		isReload := len(loadedCert) > 0
-		if isReload && bytes.Equal(certPEM, loadedCert) && bytes.Equal(keyPEM, loadedKey) {
+		text := cafile.Encode(chain) + cafile.Encode(key)
+		if text == loaded {
 			return nil, nil
 		}
 
-		pair, err := cafile.KeyPair(certPEM, keyPEM)
+		pair, err := cafile.KeyPair(chain, key)
 		if err != nil {
 			return nil, fmt.Errorf("the certificate %s with the key %s: %w", certFile, keyFile, err)
 		}
 
-		if isReload {
+		if isReload := loaded != ""; isReload {
 			if err := checkReplacement(pair.Leaf, loadedNames, now()); err != nil {
 				return nil, fmt.Errorf("%s: %w", certFile, err)
 			}
@@ -61,7 +59,7 @@ func FromFiles(certFile, keyFile string, now func() time.Time, logger *slog.Logg
 				"names", strings.Join(dropped, ", "))
 		}
 
-		loadedCert, loadedKey = certPEM, keyPEM
+		loaded = text
 		loadedNames = Names(pair.Leaf)
 		return &pair, nil
 	}

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/http"
@@ -204,12 +203,7 @@ func (l Login) Transport() *http.Transport {
 	// Loading the system's CAs takes longer than running most pier commands, so do it here only if a CA has to be added
 	// to them.
 	if strings.TrimSpace(l.CA) != "" {
-		roots, err := x509.SystemCertPool()
-		if err != nil {
-			roots = x509.NewCertPool()
-		}
-		roots.AppendCertsFromPEM([]byte(l.CA))
-		tlsConfig.RootCAs = roots
+		tlsConfig.RootCAs = cafile.SystemRootsWith(l.CA)
 	}
 
 	if l.Cert != "" {

@@ -147,7 +147,7 @@ func (u Upstream) checkConnection() error {
 		return model.InvalidSetting("user", "credentials need both a user and a password")
 	}
 
-	if err := cafile.Check(u.CA); u.CA != "" && err != nil {
+	if err := cafile.Check(u.CA); err != nil {
 		return &model.SettingError{Setting: "ca", Err: err}
 	}
 

@@ -1,7 +1,6 @@
 package signature
 
 import (
-	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -11,7 +10,8 @@ import (
 	"encoding/hex"
 	"encoding/pem"
 	"errors"
-	"strings"
+
+	"pier/internal/cafile"
 )
 
 // These are the RSA keys that cosign accepts. The time for a verification grows with the size of the key and with its
@@ -34,27 +34,28 @@ type Key struct {
 // ParseKeys parses one or more public keys in PEM format. It accepts ECDSA P-256 keys, and RSA keys of 2,048 to 4,096
 // bits. Its errors never quote the text, in case the user has supplied a private key by mistake.
 func ParseKeys(text string) ([]Key, error) {
-	var keys []Key
+	blocks, err := cafile.Blocks(text)
+	if errors.Is(err, cafile.ErrNoBlock) {
+		return nil, errors.New("expected a public key in PEM format, such as cosign.pub")
+	}
+	if err != nil {
+		return nil, err
+	}
 
-	block, rest := pem.Decode([]byte(text))
-	for block != nil {
+	var keys []Key
+	for _, block := range blocks {
 		key, err := parseKey(block)
 		if err != nil {
 			return nil, err
 		}
 		keys = append(keys, key)
-
-		block, rest = pem.Decode(rest)
 	}
 
-	if len(keys) == 0 || len(bytes.TrimSpace(rest)) > 0 {
-		return nil, errors.New("expected a public key in PEM format, such as cosign.pub")
-	}
 	return keys, nil
 }
 
-func parseKey(block *pem.Block) (Key, error) {
-	if strings.Contains(block.Type, "PRIVATE") {
+func parseKey(block cafile.Block) (Key, error) {
+	if block.IsPrivate() {
 		return Key{}, errors.New("this is a private key; use the public key, such as cosign.pub")
 	}
 
@@ -77,7 +78,7 @@ func parseKey(block *pem.Block) (Key, error) {
 }
 
 // parsePublicKey reads the same two encodings as cosign: PKIX, and PKCS #1 for RSA.
-func parsePublicKey(block *pem.Block) (crypto.PublicKey, error) {
+func parsePublicKey(block cafile.Block) (crypto.PublicKey, error) {
 	if block.Type == "RSA PUBLIC KEY" {
 		return x509.ParsePKCS1PublicKey(block.Bytes)
 	}

@@ -100,7 +100,7 @@ func registryConfig(text string, o OpenOptions) (remote.Config, error) {
 	if (o.User == "") != (o.Password == "") {
 		return remote.Config{}, errors.New("credentials need both a user and a password")
 	}
-	if err := cafile.Check(o.CA); o.CA != "" && err != nil {
+	if err := cafile.Check(o.CA); err != nil {
 		return remote.Config{}, fmt.Errorf("the CA file is invalid: %w", err)
 	}
 

@@ -213,7 +213,7 @@ func (w Webhook) checkReceiver() error {
 		return model.Blame("secret", model.InvalidSetting("", "the secret must be one line of at most 1,024 bytes"))
 	}
 
-	if err := cafile.Check(w.CA); w.CA != "" && err != nil {
+	if err := cafile.Check(w.CA); err != nil {
 		return &model.SettingError{Setting: "ca", Err: err}
 	}
 

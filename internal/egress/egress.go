@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"oras.land/oras-go/v2/registry/remote/auth"
+
+	"pier/internal/cafile"
 )
 
 // Network classifies IP addresses by how internal they are. A higher value is more internal, and so more sensitive.
@@ -130,13 +132,7 @@ func rootCAs(ca string) *x509.CertPool {
 		return nil
 	}
 
-	roots, _ := x509.SystemCertPool()
-	if roots == nil {
-		roots = x509.NewCertPool()
-	}
-
-	roots.AppendCertsFromPEM([]byte(ca))
-	return roots
+	return cafile.SystemRootsWith(ca)
 }
 
 // guard checks the destinations of one transport.

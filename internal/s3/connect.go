@@ -158,15 +158,13 @@ func (o Options) transport(secure bool) (*http.Transport, error) {
 		return transport, nil
 	}
 
-	pem, err := os.ReadFile(caFile)
+	ca, err := cafile.ReadCA(caFile)
 	if err != nil {
 		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
 	}
 
 	roots := x509.NewCertPool()
-	if err := cafile.AddTo(roots, string(pem)); err != nil {
-		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s: %w", caFile, err)
-	}
+	_ = cafile.AddTo(roots, ca) // ReadCA has checked the certificates.
 
 	transport.TLSClientConfig.RootCAs = roots
 	return transport, nil

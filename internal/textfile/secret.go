@@ -47,22 +47,33 @@ func ReadSecret(path string) (string, error) {
 // Secret returns the whole file as one secret, which may have many lines, as Google's JSON keys do. Otherwise, it is
 // like the function Secret.
 func (f File) Secret() (string, error) {
-	if err := f.Check(); err != nil {
-		return "", err
+	for i, line := range strings.Split(f.Text, "\n") {
+		if _, err := CleanSecret(line); err != nil {
+			return "", f.Errorf(i+1, "%w", err)
+		}
 	}
 
 	secret := Trim(f.Text)
 	if secret == "" {
 		return "", f.Errorf(1, "the secret is empty; put it on the first line")
 	}
-
-	for i, line := range strings.Split(f.Text, "\n") {
-		if strings.ContainsFunc(Trim(line), isInvisible) {
-			return "", f.Errorf(i+1, "%w", errControl)
-		}
-	}
-
 	return secret, nil
 }
 
-func isInvisible(r rune) bool { return (unicode.IsControl(r) && r != '\t') || r == byteOrderMark }
+// CleanSecret returns a secret that has arrived as a value rather than as a file, as File.Secret would read it from a
+// file. The result may be empty.
+func CleanSecret(text string) (string, error) {
+	secret := Trim(strings.ReplaceAll(text, "\r\n", "\n"))
+
+	switch {
+	case !isText(secret):
+		return "", errNotText
+	case strings.ContainsFunc(secret, isInvisible):
+		return "", errControl
+	}
+	return secret, nil
+}
+
+func isInvisible(r rune) bool {
+	return r == byteOrderMark || (unicode.IsControl(r) && r != '\t' && r != '\n')
+}

@@ -12,6 +12,8 @@ import (
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/cafile"
+	"pier/internal/model"
 )
 
 // AddProvider adds or replaces an identity provider, and warns if that revokes the logins of its users.
@@ -71,7 +73,18 @@ func (a *Accounts) ProviderSettings(
 	if err := errors.Join(sso.Check(in.Provider), sso.CheckAdmission(in.Provider)); err != nil {
 		return client.Provider{}, invalid(err)
 	}
+	if err := checkNewCA(sso.Provider{Provider: in.Provider}.CA()); err != nil {
+		return client.Provider{}, err
+	}
 	return in.Provider, nil
+}
+
+// checkNewCA applies the rules that package sso can't, because its checks also run on the documents that are stored.
+func checkNewCA(text string) error {
+	if err := cafile.Check(text); err != nil {
+		return model.Blame("ca", invalid(err))
+	}
+	return nil
 }
 
 // withStoredSecret returns the provider in a request, with the secret of the provider that it replaces.

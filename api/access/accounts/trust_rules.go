@@ -24,6 +24,9 @@ func AddTrustRule(ctx context.Context, s Session, in client.TrustRequest) error 
 	if err := errors.Join(nameErr, robotErr, parseErr); err != nil {
 		return invalid(err)
 	}
+	if err := checkNewCA(rule.CA); err != nil {
+		return err
+	}
 
 	snapshot, err := s.Snapshot(ctx, propose.Latest)
 	if err != nil {

@@ -1,21 +1,19 @@
 package auth
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/asn1"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"time"
 
 	"pier/internal/cache"
+	"pier/internal/cafile"
 	"pier/internal/limits"
 	"pier/internal/reload"
 )
@@ -77,24 +75,24 @@ var ErrCertificate = errors.New("the client certificate is not accepted")
 // ClientsFromFile returns a verifier that trusts the CA certificates in a PEM file. ClientsFromFile fails if the file
 // is unusable. If the file becomes unusable later, the previous CAs stay in use, and Fault returns the reason.
 func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, error) {
-	var loaded []byte
+	var loaded string
 	load := func() (*caBundle, error) {
-		data, err := os.ReadFile(path)
+		blocks, err := cafile.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}
 
-		unchanged := loaded != nil && bytes.Equal(data, loaded)
-		if unchanged {
+		text := cafile.Encode(blocks)
+		if text == loaded {
 			return nil, nil
 		}
 
-		bundle, err := parseBundle(data)
+		bundle, err := parseBundle(blocks)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
 
-		loaded = data
+		loaded = text
 		return bundle, nil
 	}
 
@@ -112,54 +110,29 @@ func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, err
 // Fingerprints returns the SHA-256 fingerprints of the CAs in use. The caller must not modify the result.
 func (c *ClientCertVerifier) Fingerprints() []string { return c.Current().fingerprints }
 
-// parseBundle parses a PEM file of CA certificates. It rejects the whole file if any part is invalid, because accepting
-// a truncated file would silently lock some clients out.
-func parseBundle(data []byte) (*caBundle, error) {
+// parseBundle parses the blocks of a file of CA certificates. It rejects the whole file if any block is invalid, because
+// accepting a part would silently lock some clients out.
+func parseBundle(blocks []cafile.Block) (*caBundle, error) {
 	bundle := &caBundle{pool: x509.NewCertPool(), seen: cache.New[[sha256.Size]byte, certLogin](maxCached)}
 
-	begun := bytes.Count(data, []byte("-----BEGIN"))
-	count := 0
-	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
-		count++
-
-		cert, err := parseCA(block, count)
+	for i, block := range blocks {
+		cert, err := cafile.ParseCertificate(block)
 		if err != nil {
 			return nil, err
+		}
+		if !cert.BasicConstraintsValid || !cert.IsCA {
+			return nil, block.Errorf("this certificate (%.80s) is not a CA; this file needs the CAs that sign client "+
+				"certificates", cert.Subject)
 		}
 
 		bundle.pool.AddCert(cert)
 		bundle.fingerprints = append(bundle.fingerprints, fmt.Sprintf("%x", sha256.Sum256(cert.Raw)))
-		if count == 1 || cert.NotAfter.Before(bundle.ends) {
+		if i == 0 || cert.NotAfter.Before(bundle.ends) {
 			bundle.ends = cert.NotAfter
 		}
 	}
 
-	// pem.Decode silently skips malformed blocks.
-	if count == 0 || count != begun {
-		return nil, fmt.Errorf("invalid PEM after %d CA certificates", count)
-	}
-
 	return bundle, nil
-}
-
-// parseCA parses one CA certificate. position is the block's number in the file, for use in error messages.
-func parseCA(block *pem.Block, position int) (*x509.Certificate, error) {
-	if block.Type != "CERTIFICATE" {
-		return nil, fmt.Errorf("block %d is not a certificate but %.40s", position, block.Type)
-	}
-
-	cert, err := x509.ParseCertificate(block.Bytes)
-	if err != nil {
-		return nil, fmt.Errorf("certificate %d: %w", position, err)
-	}
-
-	if !cert.BasicConstraintsValid || !cert.IsCA {
-		return nil, fmt.Errorf(
-			"certificate %d (%.80s) is not a CA; this file needs the CAs that sign client certificates",
-			position, cert.Subject)
-	}
-
-	return cert, nil
 }
 
 // Ends returns the earliest expiry time among the trusted CA certificates.

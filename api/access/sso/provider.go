@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"time"
@@ -102,11 +101,11 @@ func rootsOf(text string) (*x509.CertPool, error) {
 	}
 
 	pool := x509.NewCertPool()
-	if len(text) > maxCA || !pool.AppendCertsFromPEM([]byte(text)) {
-		return x509.NewCertPool(), fmt.Errorf("the CA must be a PEM certificate of at most %d bytes", maxCA)
+	if len(text) > maxCA {
+		return pool, fmt.Errorf("the CA must be a PEM certificate of at most %d bytes", maxCA)
 	}
 
-	return pool, cafile.Check(text)
+	return pool, cafile.AddTo(pool, text)
 }
 
 // externalID hashes the permanent ID that a provider has assigned to a user. The hash is kept short because every token
@@ -130,10 +129,11 @@ func (p Provider) CA() string {
 // LastExpiry returns the latest expiry time among the certificates in PEM-encoded text. It returns the zero time if the
 // text contains no certificate.
 func LastExpiry(text string) time.Time {
+	certificates, _ := cafile.Certificates(text)
+
 	var latest time.Time
-	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err == nil && cert.NotAfter.After(latest) {
+	for _, cert := range certificates {
+		if cert.NotAfter.After(latest) {
 			latest = cert.NotAfter
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/term"
 
 	"pier/cmd/pier/apply"
-	"pier/internal/cafile"
 )
 
 const (
@@ -151,23 +150,6 @@ func readSecretWith(cmd *cobra.Command, file string, read func(io.Reader) (strin
 	}
 
 	return secret, nil
-}
-
-// ReadCA returns the contents of a file with PEM certificates, or "" if path is empty.
-func ReadCA(path string) (string, error) {
-	if path == "" {
-		return "", nil
-	}
-
-	data, err := os.ReadFile(path)
-	if err != nil {
-		return "", err
-	}
-	if err := cafile.Check(string(data)); err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
-	}
-
-	return string(data), nil
 }
 
 // ReadInvite returns the invite token in a command-line argument, or reads it from standard input if the argument is -.

@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/apply"
+	"pier/internal/cafile"
 )
 
 // AddSettings gives a command a flag for each setting of a request. Before the command runs, the flags that the user
@@ -64,7 +65,7 @@ func readSetting(cmd *cobra.Command, flag pflag.Value, syntax client.Syntax) (an
 
 	switch {
 	case syntax == client.CAFile:
-		return ReadCA(text)
+		return cafile.ReadCA(text)
 	case syntax == client.KeySetFile:
 		return readKeySet(text)
 	case syntax == client.SecretText:

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/images/transfer"
+	"pier/internal/cafile"
 )
 
 // EndEarly prints what is known about a transfer that has failed, and returns the cause. omissions points into result.
@@ -50,13 +51,11 @@ func (f *RegistryFlags) Load(cmd *cobra.Command, o *transfer.OpenOptions) error 
 		return UsageError("use --user and --password-file together")
 	}
 
-	if f.caFile != "" {
-		ca, err := os.ReadFile(f.caFile)
-		if err != nil {
-			return err
-		}
-		o.CA = string(ca)
+	ca, err := cafile.ReadCA(f.caFile)
+	if err != nil {
+		return err
 	}
+	o.CA = ca
 
 	password, err := ReadRegistryPassword(cmd, f.passwordFile)
 	if err != nil {

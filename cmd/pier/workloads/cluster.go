@@ -9,10 +9,11 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"path/filepath"
-	"strings"
 	"time"
+
+	"pier/internal/cafile"
+	"pier/internal/textfile"
 )
 
 // ServiceAccountDir is where Kubernetes mounts the token and the CA of a pod's service account.
@@ -46,21 +47,21 @@ func (c Cluster) Read(ctx context.Context) (Images, error) {
 			"KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
 	}
 
-	ca, caErr := os.ReadFile(filepath.Join(c.AccountDir, "ca.crt"))
-	token, tokenErr := os.ReadFile(filepath.Join(c.AccountDir, "token"))
+	ca, caErr := cafile.ReadCA(filepath.Join(c.AccountDir, "ca.crt"))
+	token, tokenErr := textfile.ReadSecret(filepath.Join(c.AccountDir, "token"))
 	if err := errors.Join(caErr, tokenErr); err != nil {
 		return nil, fmt.Errorf("the pod needs the token of a service account: %w", err)
 	}
 
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(ca) // If the file has no valid certificate, the TLS handshake reports the error.
+	_ = cafile.AddTo(roots, ca) // ReadCA has checked the certificates.
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}
 	defer transport.CloseIdleConnections()
 
 	server := apiServer{
 		client: &http.Client{Transport: transport, Timeout: pageTimeout},
 		url:    "https://" + net.JoinHostPort(c.Host, c.Port),
-		token:  strings.TrimSpace(string(token)),
+		token:  token,
 	}
 
 	images := Images{}

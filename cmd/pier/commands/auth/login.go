@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/cafile"
 )
 
 // loginFlags holds the flags of `pier auth login`.
@@ -151,7 +152,7 @@ func (l *loginFlags) run(s *cli.Session, provider string) error {
 		return err
 	}
 
-	pem, err := cli.ReadCA(l.ca)
+	pem, err := cafile.ReadCA(l.ca)
 	if err != nil {
 		return err
 	}

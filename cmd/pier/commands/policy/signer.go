@@ -2,10 +2,8 @@ package policy
 
 import (
 	"cmp"
-	"encoding/pem"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 
@@ -13,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/cafile"
 	"pier/internal/pattern"
 )
 
@@ -124,17 +123,17 @@ func readPublicKeys(files []string) ([]string, error) {
 
 	var keys []string
 	for _, file := range files {
-		key, err := os.ReadFile(file)
+		blocks, err := cafile.ReadFile(file)
 		if err != nil {
 			return nil, err
 		}
 
 		// This check can't be left to the node, because a private key must never leave this machine.
-		if strings.Contains(string(key), "PRIVATE KEY") {
+		if slices.ContainsFunc(blocks, cafile.Block.IsPrivate) {
 			return nil, cli.UsageError("%s has a private key; use the public key, such as cosign.pub", file)
 		}
 
-		keys = append(keys, string(key))
+		keys = append(keys, cafile.Encode(blocks))
 	}
 
 	return keys, nil
@@ -227,12 +226,11 @@ func keyReplacement(s *cli.Session, name string, keys []string) (cli.Effect, err
 
 // pemContents returns the content of each PEM block in the texts, so that keys compare equal however they are laid out.
 func pemContents(texts []string) []string {
-	var contents []string
+	blocks, _ := cafile.Blocks(strings.Join(texts, "\n")) // The node and readPublicKeys have checked the texts.
 
-	block, rest := pem.Decode([]byte(strings.Join(texts, "\n")))
-	for block != nil {
+	var contents []string
+	for _, block := range blocks {
 		contents = append(contents, string(block.Bytes))
-		block, rest = pem.Decode(rest)
 	}
 
 	return contents

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"pier/internal/cafile"
 	"pier/internal/model"
 	"pier/internal/oci"
 )
@@ -92,7 +93,9 @@ func (e endpoint) probeMirror(ctx context.Context, registry string) (*http.Respo
 	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{}}
 	if e.ca != nil {
 		transport.TLSClientConfig.RootCAs = x509.NewCertPool()
-		transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(e.ca)
+		if err := cafile.AddTo(transport.TLSClientConfig.RootCAs, string(e.ca)); err != nil {
+			return nil, err
+		}
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)

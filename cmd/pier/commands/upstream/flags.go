@@ -9,6 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/cafile"
 )
 
 // upstreamFlags holds the flags of `pier upstream add` and `pier upstream set`. Most flags need no field here, because
@@ -65,7 +66,7 @@ func (u *upstreamFlags) request(cmd *cobra.Command, name string) (client.Upstrea
 	}
 
 	if file := settings["ca"]; file != "" {
-		ca, err := cli.ReadCA(file)
+		ca, err := cafile.ReadCA(file)
 		if err != nil {
 			return client.UpstreamRequest{}, err
 		}
