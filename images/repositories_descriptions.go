@@ -10,6 +10,7 @@ import (
 	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/textfile"
 )
 
 // ParseTexts validates a change of a repository's description and README, and returns it in the form that is stored. A
@@ -27,16 +28,15 @@ func ParseTexts(repo oci.Repo, description, readme *string) (fsm.DescribeReposit
 	}
 
 	if readme != nil {
-		// Browsers submit line breaks as CRLF.
-		text := strings.ReplaceAll(*readme, "\r\n", "\n")
-		if len(text) > fsm.MaxReadme {
+		file, err := textfile.ReadFrom("the README", strings.NewReader(*readme), fsm.MaxReadme)
+		if err != nil {
 			return cmd, model.Blame("readme",
 				refuse(Invalid, "the README is larger than 64 KiB; shorten it, and link to the rest"))
 		}
-		if !isPlainText(text, "\n\t") {
+		if !isPlainText(file.Text, "\n\t") {
 			return cmd, model.Blame("readme", refuse(Invalid, "the README must be UTF-8 text without control characters"))
 		}
-		cmd.Readme = &text
+		cmd.Readme = &file.Text
 	}
 
 	return cmd, nil

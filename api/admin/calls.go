@@ -23,6 +23,7 @@ import (
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/redact"
+	"pier/internal/textfile"
 	"pier/internal/units"
 )
 
@@ -254,6 +255,12 @@ func auditTarget(description string) (string, error) {
 func CallFromPage[In, Out any](
 	a *Admin, info *request.Info, r *http.Request, call client.Call[In, Out], in In,
 ) (Out, error) {
+	if !call.Read {
+		if err := client.CleanSecrets(&in); err != nil {
+			return *new(Out), invalid(err)
+		}
+	}
+
 	ctx, revoked := propose.TrackRevocations(r.Context())
 	response, err := a.callFromPage(info, r.WithContext(ctx), call.With(in))
 	if revoked.Any() {
@@ -432,7 +439,7 @@ func repositoryPermission(right client.Right, name string) (httpguard.Permission
 // It always reads the body to its end, which clears the connection's read deadline. Otherwise a slow call, such as a
 // drain, would exceed the deadline.
 func readRequest(r *http.Request, limit int64) ([]byte, error) {
-	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, limit))
+	body, err := io.ReadAll(http.MaxBytesReader(nil, io.NopCloser(textfile.NewReader(r.Body)), limit))
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
 		return nil, apierr.New(413, apierr.Unsupported, "the request is larger than %s; send less at a time",
 			units.FormatSize(limit))

@@ -8,13 +8,14 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path"
 	"slices"
 	"strings"
 	"time"
 
 	"filippo.io/age"
+
+	"pier/internal/textfile"
 )
 
 // recipientsFile lists the age recipients of an encrypted target. Backups share their blobs, so they must all be
@@ -33,7 +34,11 @@ func (o Options) parseKeys() (keys, error) {
 	var k keys
 
 	if len(o.EncryptTo) > 0 {
-		k.names = slices.Compact(slices.Sorted(slices.Values(o.EncryptTo)))
+		for _, name := range o.EncryptTo {
+			k.names = append(k.names, textfile.Trim(name))
+		}
+		slices.Sort(k.names)
+		k.names = slices.Compact(k.names)
 
 		recipients, err := age.ParseRecipients(strings.NewReader(strings.Join(k.names, "\n")))
 		if err != nil {
@@ -43,19 +48,41 @@ func (o Options) parseKeys() (keys, error) {
 	}
 
 	if o.Identity != "" {
-		f, err := os.Open(o.Identity)
+		identities, err := readIdentities(o.Identity)
 		if err != nil {
 			return keys{}, err
 		}
-		defer func() { _ = f.Close() }()
-
-		k.identities, err = age.ParseIdentities(f)
-		if err != nil {
-			return keys{}, fmt.Errorf("read %s: %w", o.Identity, err)
-		}
+		k.identities = identities
 	}
 
 	return k, nil
+}
+
+// readIdentities reads the private keys in a file that age-keygen has written.
+func readIdentities(path string) ([]age.Identity, error) {
+	file, err := textfile.Read(path, textfile.MaxSecret)
+	if err != nil {
+		return nil, err
+	}
+
+	var identities []age.Identity
+	for entry, err := range file.Entries() {
+		if err != nil {
+			return nil, err
+		}
+
+		// The library's error would count from this line, and may quote a part of the key.
+		parsed, err := age.ParseIdentities(strings.NewReader(entry.Text))
+		if err != nil {
+			return nil, file.Errorf(entry.Line, "want a whole age private key, which begins with AGE-SECRET-KEY-")
+		}
+		identities = append(identities, parsed...)
+	}
+
+	if len(identities) == 0 {
+		return nil, fmt.Errorf("%s has no age private key; use the file that age-keygen has written", path)
+	}
+	return identities, nil
 }
 
 // CheckKeys returns the error with which Open would refuse the keys in o, without accessing a target.

@@ -322,7 +322,7 @@ type OpenInvite struct {
 // JoinRequest asks the node that receives it to join another cluster.
 type JoinRequest struct {
 	// Token is an invite token from the cluster to join.
-	Token string `json:"token"`
+	Token string `json:"token" api:"secret"`
 	// Discard allows the node to join even though it will lose its own images.
 	Discard bool `json:"discard,omitempty"`
 }

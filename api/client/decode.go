@@ -32,7 +32,11 @@ func DecodeRequest(data []byte, in any) error {
 	if !json.Valid(data) {
 		return errors.New("the body must be one JSON object; send {} if the call has no fields")
 	}
-	return decodeStruct(data, reflect.ValueOf(in).Elem())
+
+	if err := decodeStruct(data, reflect.ValueOf(in).Elem()); err != nil {
+		return err
+	}
+	return CleanSecrets(in)
 }
 
 // DecodeQuery converts a URL's query to a JSON object, so that the server can decode it like a request body. It fails

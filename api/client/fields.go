@@ -15,6 +15,7 @@ import (
 //     absence widens a request, so that an unset variable in a script can't do so.
 //   - output: only responses have the field. Requests may repeat it, so that a client can send back what it has read.
 //   - size: a request may give the field as a number of bytes, or as a text such as "500GiB".
+//   - secret: the field is a secret, which CleanSecrets trims and checks.
 type Field struct {
 	// Name is the field's name in JSON.
 	Name string
@@ -30,8 +31,8 @@ type Field struct {
 	// Quoted is true for a number or a boolean that is encoded as a string, as in a query.
 	Quoted bool
 
-	// Required, NonEmpty, Output and Size reflect the options of the tag `api`.
-	Required, NonEmpty, Output, Size bool
+	// Required, NonEmpty, Output, Size and Secret reflect the options of the tag `api`.
+	Required, NonEmpty, Output, Size, Secret bool
 }
 
 // FieldsOf returns the JSON fields of a struct type in the order of their declaration, including those of embedded
@@ -66,6 +67,7 @@ func FieldsOf(t reflect.Type) []Field {
 			NonEmpty: slices.Contains(options, "nonempty"),
 			Output:   slices.Contains(options, "output"),
 			Size:     slices.Contains(options, "size"),
+			Secret:   slices.Contains(options, "secret"),
 		})
 	}
 

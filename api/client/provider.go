@@ -38,7 +38,7 @@ type LDAP struct {
 	// BindDN is the DN of the account that searches the directory. If it is empty, searches are anonymous.
 	BindDN string `json:"bind_dn,omitempty"`
 	// BindPassword is the password for `bind_dn`. Responses never include it.
-	BindPassword string `json:"bind_password,omitempty"`
+	BindPassword string `json:"bind_password,omitempty" api:"secret"`
 	// Base is the base DN for user searches.
 	Base string `json:"base"`
 	// Filter is the search filter that finds one user. It must contain `{user}`, and defaults to `(uid={user})`.
@@ -78,7 +78,7 @@ type OIDC struct {
 	// ClientID is Pier's OAuth client ID at the provider.
 	ClientID string `json:"client_id"`
 	// ClientSecret is Pier's OAuth client secret. Responses never include it.
-	ClientSecret string `json:"client_secret,omitempty"`
+	ClientSecret string `json:"client_secret,omitempty" api:"secret"`
 	// IDTokens makes Pier also accept ID tokens that other programs obtained from the provider. Use it with care: if
 	// the issuer lets CI jobs choose the audience of their tokens, such a job could log in as a user.
 	IDTokens bool `json:"id_tokens,omitempty"`

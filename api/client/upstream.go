@@ -54,7 +54,7 @@ type UpstreamRequest struct {
 	Settings UpstreamSettings `json:"settings,omitempty"`
 	// Password is the password for the `user` setting. It must be sent again whenever the user or the URL changes.
 	// Responses never include it.
-	Password string `json:"password,omitempty"`
+	Password string `json:"password,omitempty" api:"secret"`
 }
 
 // Preview returns the request as a step for PreviewUpstreamReaders, which needs no password.

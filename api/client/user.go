@@ -14,7 +14,7 @@ type UserRequest struct {
 	// Password is the user's password in plain text.
 	Password string `json:"password,omitempty"`
 	// Hash is a bcrypt hash of the password, for example from an htpasswd file.
-	Hash string `json:"hash,omitempty"`
+	Hash string `json:"hash,omitempty" api:"secret"`
 	// Groups lists the groups to add the user to.
 	Groups []string `json:"groups,omitempty"`
 	// Grant is stored together with the user, whatever its subject. Only the web UI sets it, so it is never sent.
@@ -64,7 +64,7 @@ type PrincipalChange struct {
 	// Login replaces a robot's second login name, or removes it if empty. Only administrators may set it.
 	Login *string `json:"login,omitempty"`
 	// Secret replaces all of a robot's secrets. It needs at least 32 characters. Only administrators may set it.
-	Secret *string `json:"secret,omitempty"`
+	Secret *string `json:"secret,omitempty" api:"secret"`
 }
 
 func (r PrincipalChange) target() string {
@@ -107,7 +107,7 @@ type RobotRequest struct {
 	// Login is a second name with which the robot can log in. Only administrators may set it.
 	Login *string `json:"login,omitempty"`
 	// Secret is used instead of a generated secret. It needs at least 32 characters. Only administrators may set it.
-	Secret *string `json:"secret,omitempty"`
+	Secret *string `json:"secret,omitempty" api:"secret"`
 }
 
 func (r RobotRequest) target() string {

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 
 	"pier/internal/disk"
+	"pier/internal/textfile"
 )
 
 // secretSize is the length of a generated secret, in bytes.
@@ -36,22 +37,21 @@ func NewSecret() []byte {
 // lines that start with "#". It returns fs.ErrNotExist if the file doesn't exist, and also fails if the file has an
 // invalid line or no secret at all.
 func LoadSecrets(path string) (Secrets, error) {
-	data, err := os.ReadFile(path)
+	file, err := textfile.Read(path, textfile.MaxSecret)
 	if err != nil {
 		return nil, err
 	}
 
 	var secrets Secrets
-	for line := range bytes.Lines(data) {
-		line = bytes.TrimSpace(line)
-		if len(line) == 0 || line[0] == '#' {
-			continue
+	for entry, err := range file.Entries() {
+		if err != nil {
+			return nil, err
 		}
 
-		secret, err := base64.StdEncoding.DecodeString(string(line))
+		secret, err := base64.StdEncoding.DecodeString(entry.Text)
 		if err != nil || len(secret) < MinSecret {
-			return nil, fmt.Errorf("%s: each line must be a secret of at least %d bytes in base64 "+
-				"(`openssl rand -base64 32` generates one)", path, MinSecret)
+			return nil, file.Errorf(entry.Line, "each line must be a secret of at least %d bytes in base64 "+
+				"(`openssl rand -base64 32` generates one)", MinSecret)
 		}
 		secrets = append(secrets, secret)
 	}

@@ -89,8 +89,13 @@ func installAsPier() (uninstall func()) {
 func TestScripts(t *testing.T) {
 	t.Parallel()
 
-	testscript.Run(t, testscript.Params{
-		Dir: "testdata/script",
+	testscript.Run(t, scriptParams("testdata/script"))
+}
+
+// scriptParams returns the environment and the commands for the scripts in a directory.
+func scriptParams(dir string) testscript.Params {
+	return testscript.Params{
+		Dir: dir,
 		Setup: func(e *testscript.Env) error {
 			// By default, the race detector delays the exit of every command by a second.
 			e.Setenv("GORACE", "atexit_sleep_ms=0")
@@ -124,7 +129,7 @@ func TestScripts(t *testing.T) {
 			"dry-runs-print-data":    dryRunsPrintData,
 			"shows-print-one-object": showsPrintOneObject,
 		},
-	})
+	}
 }
 
 // setPorts reserves ports for the scripts that run `pier dev`, and sets a variable to each value for --port. $FREE has

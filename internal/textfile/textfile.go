@@ -56,16 +56,18 @@ func ReadArgument(path string, stdin io.Reader, limit int64) (File, error) {
 
 // ReadFrom is like Read, for a stream that error messages call name.
 func ReadFrom(name string, r io.Reader, limit int64) (File, error) {
-	var text strings.Builder
-	size, err := io.Copy(&text, io.LimitReader(NewReader(r), limit+1))
-	if err != nil {
+	// The limit applies to the result, which may have only half of the bytes that are read.
+	var raw strings.Builder
+	if _, err := io.Copy(&raw, io.LimitReader(NewReader(r), 2*limit+1)); err != nil {
 		return File{}, fmt.Errorf("read %s: %w", name, err)
 	}
-	if size > limit {
-		return File{}, fmt.Errorf("%s is larger than %s; check that it is the right file", name, units.FormatSize(limit))
+
+	text := strings.ReplaceAll(raw.String(), "\r\n", "\n")
+	if int64(len(text)) > limit {
+		return File{}, fmt.Errorf("%s is larger than the limit of %s", name, units.FormatSize(limit))
 	}
 
-	return File{Name: name, Text: strings.ReplaceAll(text.String(), "\r\n", "\n")}, nil
+	return File{Name: name, Text: text}, nil
 }
 
 // Errorf returns an error that names the file and one of its lines. Lines count from 1.

@@ -60,12 +60,12 @@ func TestOtherEncodingsAreNamedWithTheirLine(t *testing.T) {
 }
 
 func TestReadStopsAtItsLimit(t *testing.T) {
-	if _, err := ReadArgument("-", strings.NewReader("1234"), 4); err != nil {
+	if _, err := ReadArgument("-", strings.NewReader("\ufeff1\r\n2\r\n"), 4); err != nil {
 		t.Errorf("a text at the limit was refused: %v", err)
 	}
 
 	_, err := ReadArgument("-", strings.NewReader("12345"), 4)
-	if err == nil || !strings.Contains(err.Error(), "standard input is larger than 4 B") {
+	if err == nil || !strings.Contains(err.Error(), "standard input is larger than the limit of 4 B") {
 		t.Errorf("error above the limit = %v, want one that names the input and the limit", err)
 	}
 

@@ -140,6 +140,7 @@ func TestAllGoFilesFollowTheConventions(t *testing.T) {
 	check("imports", importViolations)
 	check("tests", testViolations)
 	check("messages", messageViolations)
+	check("readers", readerViolations)
 	check("corpora", func(all []source) []string { return corpusViolations(root, all) })
 }
 

@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -16,6 +17,7 @@ import (
 
 	"pier/internal/limits"
 	"pier/internal/model"
+	"pier/internal/textfile"
 )
 
 // ErrWrongLogin means that the name or the password is wrong. It deliberately doesn't say which.
@@ -73,8 +75,18 @@ func (h Hasher) Hash(password string) ([]byte, error) {
 			"a password must have %d to %d bytes; this one has %d", minPassword, maxPassword, len(password)))
 	}
 
+	// People type their password later, so it can't be cleaned for them as other secrets are.
+	if cleaned, _ := textfile.CleanSecret(password); cleaned != password || strings.Contains(password, "\n") {
+		return nil, model.Blame("password", errors.New(
+			"a password can't begin or end with a space, or contain a line break or another invisible character"))
+	}
+
 	return bcrypt.GenerateFromPassword([]byte(password), h.cost())
 }
+
+// bcryptHash matches a whole hash: its version, its cost, 22 characters of salt and 31 of checksum. The library
+// accepts a hash whose last character is missing, although no password matches it.
+var bcryptHash = regexp.MustCompile(`^\$2[a-z]?\$\d\d\$[./A-Za-z0-9]{53}$`)
 
 // CheckHash validates a password hash that is imported from another tool, such as `htpasswd -B`. It returns an error if
 // the hash isn't a bcrypt hash, or if its cost would make logins too slow.
@@ -82,6 +94,10 @@ func CheckHash(hash []byte) error {
 	cost, err := bcrypt.Cost(hash)
 	if err != nil {
 		return errors.New("not a bcrypt hash (htpasswd makes them with -B)")
+	}
+
+	if !bcryptHash.Match(hash) {
+		return errors.New("the bcrypt hash is truncated or damaged; copy all of its 60 characters")
 	}
 
 	if cost > maxImportedCost {

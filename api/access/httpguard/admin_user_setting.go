@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"strings"
 	"time"
 
 	"pier/api/access/auth"
 	"pier/fsm"
 	"pier/images/propose"
 	"pier/internal/model"
+	"pier/internal/textfile"
 	"pier/internal/wait"
 )
 
@@ -59,12 +58,12 @@ func (u FirstUser) add(ctx context.Context) error {
 		return nil
 	}
 
-	password, err := os.ReadFile(u.PasswordFile)
+	password, err := textfile.ReadSecret(u.PasswordFile)
 	if err != nil {
 		return fmt.Errorf("admin-password-file: %w", err)
 	}
 
-	hash, passwordErr := u.Hasher.Hash(strings.TrimRight(string(password), "\r\n"))
+	hash, passwordErr := u.Hasher.Hash(password)
 	if err := errors.Join(passwordErr, auth.CheckName(u.Name)); err != nil {
 		return fmt.Errorf("admin-user: %w", err)
 	}

@@ -23,6 +23,7 @@ import (
 	"pier/internal/egress"
 	"pier/internal/model"
 	"pier/internal/pattern"
+	"pier/internal/textfile"
 )
 
 const (
@@ -277,7 +278,7 @@ func parseKeys(r io.Reader) ([]jose.JSONWebKey, error) {
 	var set struct {
 		Keys []json.RawMessage `json:"keys"`
 	}
-	if err := json.NewDecoder(r).Decode(&set); err != nil {
+	if err := json.NewDecoder(textfile.NewReader(r)).Decode(&set); err != nil {
 		return nil, fmt.Errorf("parse the key set: %w", err)
 	}
 
@@ -437,7 +438,7 @@ func checkKeys(text string) error {
 
 	// In a JSON Web Key, "d" is the private part of an asymmetric key, and "k" is the value of a symmetric key.
 	var set struct{ Keys []struct{ D, K string } }
-	if err := json.Unmarshal([]byte(text), &set); err != nil {
+	if err := json.Unmarshal([]byte(textfile.Trim(text)), &set); err != nil {
 		return fmt.Errorf(malformed, err)
 	}
 

@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -11,16 +10,16 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
 	"pier/api/client"
+	"pier/internal/textfile"
 	"pier/internal/units"
+	"pier/internal/yamldoc"
 )
-
-// maxFileSize is the maximum size of the YAML file, in bytes. The limit bounds the parser's memory use.
-const maxFileSize = 2 << 20
 
 // File is the desired configuration of a cluster. A section that the YAML omits is nil, and Plan leaves that part of
 // the cluster alone. An empty section, in contrast, means that there should be no such entries.
@@ -74,47 +73,28 @@ func fields(v reflect.Value) iter.Seq2[string, reflect.Value] {
 	}
 }
 
-// Parse reads a file that consists of one YAML document of at most 2 MiB. It fails on unknown or duplicate keys, values
-// of the wrong type, and YAML aliases. Its errors never quote a value, because the value could be a misplaced secret.
-func Parse(r io.Reader) (File, error) {
-	data, err := io.ReadAll(io.LimitReader(r, maxFileSize+1))
+// Parse reads a file that consists of one YAML document. Besides the errors of yamldoc.Parse, it fails on unknown or
+// duplicate keys, and on values of the wrong type. Its errors name the file, and never quote a value, because the value
+// could be a misplaced secret.
+func Parse(text textfile.File) (File, error) {
+	root, err := yamldoc.Parse(text)
 	if err != nil {
 		return File{}, err
 	}
-	if len(data) > maxFileSize {
-		return File{}, fmt.Errorf("the file is larger than %s; put its sections into several files",
-			units.FormatSize(maxFileSize))
-	}
-
-	var document yaml.Node
-	decoder := yaml.NewDecoder(bytes.NewReader(data))
-	err = decoder.Decode(&document)
-	switch {
-	case errors.Is(err, io.EOF):
-		return File{}, errors.New("the file is empty; `pier apply --export` prints a file that you can start from")
-	case err != nil && strings.Contains(err.Error(), "unknown anchor"):
-		// The library's own message would quote the value.
-		return File{}, errors.New("aliases aren't supported; put quotes around a value that begins with *")
-	case err != nil:
-		return File{}, err
-	}
-
-	if err := decoder.Decode(&yaml.Node{}); !errors.Is(err, io.EOF) {
-		return File{}, errors.New("the file has more than one YAML document; merge them into one")
+	if root == nil {
+		return File{}, fmt.Errorf("%s is empty; `pier apply --export` prints a file that you can start from", text.Name)
 	}
 
 	var file File
-	err = decode(document.Content[0], reflect.ValueOf(&file).Elem(), "the file")
-	return file, err
+	if err := decode(root, reflect.ValueOf(&file).Elem(), "the file"); err != nil {
+		return File{}, fmt.Errorf("%s, %w", text.Name, err)
+	}
+	return file, nil
 }
 
 // decode stores the YAML node n in v. key names the value in error messages. The YAML library's own decoder isn't
 // suitable, because it ignores JSON tags and quotes invalid values in its errors.
 func decode(n *yaml.Node, v reflect.Value, key string) error {
-	if n.Kind == yaml.AliasNode {
-		return fmt.Errorf("line %d: aliases aren't supported; write the value out", n.Line)
-	}
-
 	switch v.Kind() {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
@@ -166,7 +146,7 @@ func decodeScalar(n *yaml.Node, v reflect.Value, key string) error {
 		v.SetString(n.Value)
 
 	case reflect.Bool:
-		if !decodeTagged(n, v, "!!bool") {
+		if n.ShortTag() != "!!bool" || n.Decode(v.Addr().Interface()) != nil {
 			return wrongType(n, key, "true or false")
 		}
 
@@ -179,22 +159,15 @@ func decodeScalar(n *yaml.Node, v reflect.Value, key string) error {
 		v.SetInt(size)
 
 	default:
-		ok := decodeTagged(n, v, "!!int")
-		if !ok || v.Int() < 0 {
+		// The library would read 010 as an octal number.
+		number, err := strconv.Atoi(n.Value)
+		if err != nil || number < 0 || n.ShortTag() == "!!str" {
 			return wrongType(n, key, "a whole number that isn't negative")
 		}
+		v.SetInt(int64(number))
 	}
 
 	return nil
-}
-
-// decodeTagged stores n in v if n has the given YAML type tag, and reports whether it succeeded.
-func decodeTagged(n *yaml.Node, v reflect.Value, tag string) bool {
-	if n.ShortTag() != tag {
-		return false
-	}
-
-	return n.Decode(v.Addr().Interface()) == nil
 }
 
 // decodeMapping stores a YAML mapping in v, which is a struct or a map with string keys.

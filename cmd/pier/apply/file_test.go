@@ -1,20 +1,23 @@
 package apply
 
 import (
+	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
 	"pier/api/client"
+	"pier/internal/textfile"
 )
 
 var badFiles = map[string]string{
-	"":                            "the file is empty",
+	"":                            "is empty",
 	"robots: [":                   "line 1",
 	"robots:":                     "line 1: robots must be a list",
 	"robots: []\nrobots: []":      "line 2: the key \"robots\" appears twice",
-	"robots: []\n---\ngrants: []": "more than one YAML document",
+	"robots: []\n---\ngrants: []": "line 2: want one YAML document",
 	"users: []":                   "unknown key \"users\"",
 	"robots: &a [{name: a}, *a]":  "aliases aren't supported",
 	"robots: [{name: *hush}]":     "aliases aren't supported",
@@ -40,7 +43,7 @@ var badFiles = map[string]string{
 
 func TestBadFilesAreRefused(t *testing.T) {
 	check := func(text, want string) {
-		_, err := Parse(strings.NewReader(text))
+		_, err := Parse(textfile.File{Text: text})
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hush") {
 			t.Errorf("Parse(%.60q) = %v, want an error that contains %q and no secret", text, err, want)
 		}
@@ -48,7 +51,6 @@ func TestBadFilesAreRefused(t *testing.T) {
 	for text, want := range badFiles {
 		check(text, want)
 	}
-	check("robots: []\n"+strings.Repeat("#", maxFileSize), "larger than 2.0 MiB")
 	check(strings.Repeat("[", 100_000), "depth")
 }
 
@@ -56,13 +58,16 @@ func TestOtherSpellingsMeanTheSame(t *testing.T) {
 	for text, usual := range map[string]string{
 		"grants: [{permission: pull}]":                 "grants: [{right: pull}]",
 		"grants: [{permission: pull, right: pull}]":    "grants: [{right: pull}]",
+		"policies: [{keep_last: 010}]":                 "policies: [{keep_last: 10}]",
+		"policies: [{keep_last: 09}]":                  "policies: [{keep_last: 9}]",
+		"---\nrobots: []\n---\n# The end\n":            "robots: []",
 		"policies: [{quota: 1073741824}]":              "policies: [{quota: 1GiB}]",
 		"policies: [{quota: '1073741824'}]":            "policies: [{quota: 1GiB}]",
 		"upstreams: [{settings: {limit: 1073741824}}]": "upstreams: [{settings: {limit: '1073741824'}}]",
 		"upstreams: [{settings: {allow: [a, b/*]}}]":   "upstreams: [{settings: {allow: a b/*}}]",
 	} {
-		got, err := Parse(strings.NewReader(text))
-		want, _ := Parse(strings.NewReader(usual))
+		got, err := Parse(textfile.File{Text: text})
+		want, _ := Parse(textfile.File{Text: usual})
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("Parse(%q) = %+v, %v, want %+v", text, got, err, want)
 		}
@@ -79,7 +84,7 @@ func TestNoRuleOfAPolicyIsIgnored(t *testing.T) {
 		}
 
 		text := "policies: [{" + key + ": " + emptyValues[field.Kind()] + "}]"
-		if _, err := Parse(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), "can't be empty") {
+		if _, err := Parse(textfile.File{Text: text}); err == nil || !strings.Contains(err.Error(), "can't be empty") {
 			t.Errorf("Parse(%q) = %v, want an error about the empty value; add the key to neverEmpty", text, err)
 		}
 	}
@@ -95,7 +100,7 @@ func FuzzParse(f *testing.F) {
 	f.Add("providers: [{ldap: {groups: {map: {a: b}}}}]")
 
 	f.Fuzz(func(t *testing.T, text string) {
-		file, err := Parse(strings.NewReader(text))
+		file, err := Parse(textfile.File{Text: text})
 		if err != nil {
 			return
 		}
@@ -105,7 +110,7 @@ func FuzzParse(f *testing.F) {
 			t.Fatal(err)
 		}
 
-		again, err := Parse(strings.NewReader(written.String()))
+		again, err := Parse(textfile.File{Text: written.String()})
 		if err != nil {
 			t.Fatalf("the written file can't be parsed again: %v\n%s", err, &written)
 		}
@@ -122,4 +127,25 @@ func wantSame[T any](t *testing.T, a, b []T) {
 	if !slices.EqualFunc(a, b, func(a, b T) bool { return len(differences(a, b)) == 0 }) {
 		t.Errorf("writing and parsing changed %+v to %+v, want the entries unchanged", a, b)
 	}
+}
+
+func FuzzHeaders(f *testing.F) {
+	f.Add("X-Token: hush \n#X-Old: 1\n\nx-other:a:b")
+
+	f.Fuzz(func(t *testing.T, text string) {
+		headers, err := parseHeaders(textfile.File{Text: text})
+		if err != nil {
+			return
+		}
+
+		var written strings.Builder
+		for name, value := range headers {
+			fmt.Fprintf(&written, "%s: %s\n", name, value)
+		}
+
+		again, err := parseHeaders(textfile.File{Text: written.String()})
+		if err != nil || !maps.Equal(again, headers) {
+			t.Errorf("the headers %q were read back as %q, %v", headers, again, err)
+		}
+	})
 }

@@ -35,12 +35,12 @@ func TestYAMLFileNamesOnlyFilesThatBelongToIt(t *testing.T) {
 		"../home/key": false, absolute("home/key"): false, "out": false, ".git/config": false, "git": false,
 		"data/cluster.secret": false,
 	} {
-		if _, err := SecretFile(path).read(options.locateSecret); (err == nil) != want || errors.Is(err, fs.ErrNotExist) {
+		if _, err := SecretFile(path).line(options.locateSecret); (err == nil) != want || errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("reading %s = %v, want success: %t", path, err, want)
 		}
 	}
 
-	if _, err := SecretFile("secrets/none").read(options.locateSecret); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := SecretFile("secrets/none").line(options.locateSecret); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("reading a missing file = %v, want fs.ErrNotExist", err)
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 
 	"pier/api/access/auth"
@@ -14,9 +12,10 @@ import (
 	"pier/images"
 	"pier/internal/oci"
 	"pier/internal/pattern"
+	"pier/internal/textfile"
 )
 
-// maxExportedReadmes limits the total size of the READMEs in an export, so that it stays below maxFileSize.
+// maxExportedReadmes limits the total size of the READMEs in an export, so that it stays below yamldoc.MaxSize.
 const maxExportedReadmes = 512 << 10
 
 // Repository holds the texts of a repository. A text that the file omits is nil and stays unchanged, so that a file can
@@ -210,15 +209,12 @@ func (p *planner) parseRepository(entry Repository) (fsm.DescribeRepository, err
 		return none, fmt.Errorf("readme_file must name a file in or below the directory of the YAML file: %w", err)
 	}
 
-	file, err := os.Open(path)
+	readme, err := textfile.Read(path, fsm.MaxReadme)
 	if err != nil {
 		return none, err
 	}
-	defer func() { _ = file.Close() }()
-
-	readme, err := io.ReadAll(io.LimitReader(file, maxFileSize))
-	if err != nil {
+	if err := readme.Check(); err != nil {
 		return none, err
 	}
-	return images.ParseTexts(repo, entry.Description, new(string(readme)))
+	return images.ParseTexts(repo, entry.Description, &readme.Text)
 }

@@ -3,45 +3,34 @@ package apply
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"strings"
-)
 
-// maxSecretSize is the maximum size of a secret file, in bytes.
-const maxSecretSize = 64 << 10
+	"golang.org/x/net/http/httpguts"
+
+	"pier/internal/textfile"
+)
 
 // SecretFile is the path of a file that contains a secret. The YAML file holds only such paths, never the secrets.
 type SecretFile string
 
-// read returns the contents of the file, or "" if the path is empty.
-func (s SecretFile) read(locate locator) (string, error) {
-	path := string(s)
-	if path == "" {
-		return "", nil
+var errURLForPath = errors.New("want the path of a file, not a URL; put the URL into a file")
+
+// read finds the file, and returns what parse makes of it. It returns the zero value if the path is empty.
+func (s SecretFile) read[T any](locate locator, parse func(path string) (T, error)) (none T, _ error) {
+	if s == "" {
+		return none, nil
 	}
-	if strings.Contains(path, "://") {
-		return "", errURLForPath
+	if strings.Contains(string(s), "://") {
+		return none, errURLForPath
 	}
 
-	path, err := locate(path)
+	path, err := locate(string(s))
 	if err != nil {
-		return "", err
+		return none, err
 	}
-
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = f.Close() }()
-
-	data, err := io.ReadAll(io.LimitReader(f, maxSecretSize+1))
-	if len(data) > maxSecretSize {
-		return "", fmt.Errorf("%s is too large for a secret", path)
-	}
-
-	return string(data), err
+	return parse(path)
 }
 
 // keepsSecret reports whether a change leaves a secret as the cluster has it, because its file doesn't exist. That
@@ -50,7 +39,7 @@ func (p *planner) keepsSecret(c *Change, file SecretFile) bool {
 	if c.Action != actionChange || p.SendSecrets {
 		return false
 	}
-	if _, err := file.read(p.locateSecret); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := file.read(p.locateSecret, os.Stat); !errors.Is(err, fs.ErrNotExist) {
 		return false
 	}
 
@@ -58,71 +47,60 @@ func (p *planner) keepsSecret(c *Change, file SecretFile) bool {
 	return true
 }
 
-// line returns the first line of the file, without its line ending.
+// line returns the secret on the first line of the file.
 func (s SecretFile) line(locate locator) (string, error) {
-	text, err := s.read(locate)
-	if err != nil {
-		return "", err
-	}
-
-	line, _, _ := strings.Cut(text, "\n")
-	return strings.TrimRight(line, "\r"), nil
+	return s.read(locate, textfile.ReadSecret)
 }
 
-// registryPassword returns the file's contents as ReadRegistryPassword does.
+// registryPassword returns all lines of the file as one secret.
 func (s SecretFile) registryPassword(locate locator) (string, error) {
-	text, err := s.read(locate)
-	if err != nil {
-		return "", err
-	}
-	return ReadRegistryPassword(strings.NewReader(text))
+	return s.read(locate, func(path string) (string, error) {
+		file, err := textfile.Read(path, textfile.MaxSecret)
+		if err != nil {
+			return "", err
+		}
+		return file.Secret()
+	})
 }
 
-// ReadRegistryPassword reads the password for another registry, and removes the line endings after it. The password may
-// have many lines, as Google's JSON keys do. It fails if the input can't be read, or is larger than 64 KiB.
-func ReadRegistryPassword(in io.Reader) (string, error) {
-	data, err := io.ReadAll(io.LimitReader(in, maxSecretSize+1))
-	if err != nil {
-		return "", fmt.Errorf("read the password: %w", err)
-	}
-	if len(data) > maxSecretSize {
-		return "", errors.New("the password is larger than 64 KiB; check that you named the right file")
-	}
-
-	return strings.TrimRight(string(data), "\r\n"), nil
-}
-
-var errURLForPath = errors.New("want the path of a file, not a URL; put the URL into a file")
-
-// ReadHeaders reads HTTP headers from a file with one "NAME: VALUE" on each line. An empty path yields an empty map.
-// ReadHeaders fails if the file can't be read, is larger than 64 KiB, or contains a line in another format.
+// ReadHeaders reads HTTP headers from a file with one "NAME: VALUE" on each line, and comments that begin with #. An
+// empty path yields an empty map. ReadHeaders fails if the file can't be read, is larger than 64 KiB, or contains a
+// line in another format.
 func ReadHeaders(path string) (map[string]string, error) {
 	return SecretFile(path).headers(anywhere)
 }
 
 // headers is like ReadHeaders, for the file that locate finds.
 func (s SecretFile) headers(locate locator) (map[string]string, error) {
-	text, err := s.read(locate)
+	file, err := s.read(locate, func(path string) (textfile.File, error) {
+		return textfile.Read(path, textfile.MaxSecret)
+	})
 	if err != nil {
 		return nil, err
 	}
+	return parseHeaders(file)
+}
 
+func parseHeaders(file textfile.File) (map[string]string, error) {
 	headers := map[string]string{}
-	for i, line := range strings.Split(text, "\n") {
-		if strings.TrimSpace(line) == "" {
-			continue
+	seen := map[string]bool{}
+
+	for entry, err := range file.Entries() {
+		if err != nil {
+			return nil, err
 		}
 
-		name, value, ok := strings.Cut(line, ":")
-		if !ok {
-			return nil, fmt.Errorf("%s, line %d: want NAME: VALUE", s, i+1)
+		name, value, hasColon := strings.Cut(entry.Text, ":")
+		name, value = textfile.Trim(name), textfile.Trim(value)
+		if !hasColon || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
+			return nil, file.Errorf(entry.Line, "want NAME: VALUE")
 		}
 
-		name = strings.TrimSpace(name)
-		if _, isRepeated := headers[name]; isRepeated {
-			return nil, fmt.Errorf("%s, line %d: the header appears twice; join its values with a comma", s, i+1)
+		if seen[strings.ToLower(name)] {
+			return nil, file.Errorf(entry.Line, "the header appears twice; join its values with a comma")
 		}
-		headers[name] = strings.TrimSpace(value)
+		seen[strings.ToLower(name)] = true
+		headers[name] = value
 	}
 
 	return headers, nil

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
@@ -11,15 +10,11 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"pier/cmd/pier/apply"
+	"pier/internal/textfile"
 )
 
-const (
-	// MaxSecretInput is the maximum number of bytes that a command reads for a password or a token.
-	MaxSecretInput = 64 << 10
-	// maxAnswerLength is the maximum number of bytes that a command reads in reply to a prompt.
-	maxAnswerLength = 4096
-)
+// maxAnswerLength is the maximum number of bytes that a command reads in reply to a prompt.
+const maxAnswerLength = 4096
 
 // PasswordFlags holds the --password-stdin flag of commands that read a password.
 type PasswordFlags struct{ FromStdin bool }
@@ -33,7 +28,7 @@ func (p *PasswordFlags) Add(cmd *cobra.Command) {
 // password.
 func (p *PasswordFlags) Read(cmd *cobra.Command) (string, error) {
 	if p.FromStdin {
-		return FirstLine(cmd.InOrStdin(), "the password")
+		return ReadSecret(cmd, "-")
 	}
 	return AskPassword(cmd, "Password: ")
 }
@@ -73,17 +68,6 @@ func AskPassword(cmd *cobra.Command, prompt string) (string, error) {
 	return string(typed), nil
 }
 
-// FirstLine returns the first line of the input. Commands read secrets this way, because arguments are visible in the
-// process list. description names the secret in error messages.
-func FirstLine(in io.Reader, description string) (string, error) {
-	line, err := bufio.NewReader(io.LimitReader(in, MaxSecretInput)).ReadString('\n')
-	if err != nil && !errors.Is(err, io.EOF) {
-		return "", fmt.Errorf("read %s: %w", description, err)
-	}
-
-	return strings.TrimRight(line, "\r\n"), nil
-}
-
 // Terminal returns the command's standard input, and reports whether it is a terminal.
 func Terminal(cmd *cobra.Command) (*os.File, bool) {
 	in, ok := cmd.InOrStdin().(*os.File)
@@ -111,56 +95,42 @@ func Ask(cmd *cobra.Command, in io.Reader, prompt string) (string, error) {
 	return strings.TrimSpace(string(line)), nil
 }
 
-// ReadRegistryPassword is like ReadSecret, but returns all lines; see apply.ReadRegistryPassword. On a terminal, the
-// password still ends with its first line.
-func ReadRegistryPassword(cmd *cobra.Command, file string) (string, error) {
-	if _, isTerminal := Terminal(cmd); isTerminal && file == "-" {
-		return ReadSecret(cmd, file)
-	}
-	return readSecretWith(cmd, file, apply.ReadRegistryPassword)
-}
-
-// ReadSecret returns the first line of a file, or of standard input if file is "-". It returns "" if no file is named,
-// and an error if the line is empty.
-func ReadSecret(cmd *cobra.Command, file string) (string, error) {
-	return readSecretWith(cmd, file, func(in io.Reader) (string, error) { return FirstLine(in, "the secret") })
-}
-
-func readSecretWith(cmd *cobra.Command, file string, read func(io.Reader) (string, error)) (string, error) {
-	if file == "" {
-		return "", nil
+// ReadRegistryPassword is like ReadSecret, but returns all lines, because Google's JSON keys have many. On a terminal,
+// the password still ends with its first line.
+func ReadRegistryPassword(cmd *cobra.Command, path string) (string, error) {
+	if _, isTerminal := Terminal(cmd); path == "" || (isTerminal && path == "-") {
+		return ReadSecret(cmd, path)
 	}
 
-	in := cmd.InOrStdin()
-	if file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return "", err
-		}
-		defer func() { _ = f.Close() }()
-		in = f
-	}
-
-	secret, err := read(in)
+	file, err := textfile.ReadArgument(path, cmd.InOrStdin(), textfile.MaxSecret)
 	if err != nil {
 		return "", err
 	}
-	if secret == "" {
-		return "", errors.New("the secret is empty; put it on the first line of the file or of standard input")
-	}
+	return file.Secret()
+}
 
-	return secret, nil
+// ReadSecret returns the secret on the first line of a file, or of standard input if path is "-". Commands read secrets
+// this way, because arguments are visible in the process list. It returns "" if no file is named, and otherwise the
+// errors of textfile.Secret.
+func ReadSecret(cmd *cobra.Command, path string) (string, error) {
+	switch path {
+	case "":
+		return "", nil
+	case "-":
+		return textfile.Secret(textfile.StandardInput, cmd.InOrStdin())
+	}
+	return textfile.ReadSecret(path)
 }
 
 // ReadInvite returns the invite token in a command-line argument, or reads it from standard input if the argument is -.
 func ReadInvite(cmd *cobra.Command, arg string) (string, error) {
 	if arg != "-" {
-		return arg, nil
+		return textfile.CleanSecret(arg)
 	}
 
 	if _, ok := Terminal(cmd); ok {
 		fmt.Fprint(cmd.ErrOrStderr(), "Paste the invite: ")
 	}
 
-	return FirstLine(cmd.InOrStdin(), "the token")
+	return ReadSecret(cmd, "-")
 }

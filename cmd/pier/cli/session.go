@@ -13,6 +13,7 @@ import (
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
+	"pier/internal/textfile"
 )
 
 // Session holds what all commands that talk to a node have in common: the running command, the shared flags and the
@@ -47,7 +48,7 @@ type Session struct {
 func (s *Session) AddFlags(cmd *cobra.Command) {
 	s.Output.AddFlags(cmd)
 	AddDataDir(cmd, &s.DataDir, "data directory of the node to talk to")
-	cmd.PersistentFlags().StringVar(&s.Server, "server", os.Getenv("PIER_SERVER"),
+	cmd.PersistentFlags().StringVar(&s.Server, "server", textfile.Trim(os.Getenv("PIER_SERVER")),
 		"host or URL of a node to talk to, instead of --data-dir (PIER_SERVER; default: the last login)")
 	AllowEmpty(cmd.PersistentFlags(), "server") // An empty server overrides PIER_SERVER and the last login.
 
@@ -81,7 +82,7 @@ var OfflineCommands = []string{"pier cluster recover", "pier cluster rejoin"}
 // chooseNode decides which node a command talks to. If that node is reached over the network, chooseNode also loads the
 // saved credentials.
 func (s *Session) chooseNode() error {
-	s.token = strings.TrimSpace(os.Getenv("PIER_TOKEN"))
+	s.token = textfile.Trim(os.Getenv("PIER_TOKEN"))
 	s.DataDir = configuredDataDir(s.Cmd, s.DataDir)
 
 	switch {

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/apply"
 	"pier/internal/cafile"
+	"pier/internal/textfile"
 )
 
 // AddSettings gives a command a flag for each setting of a request. Before the command runs, the flags that the user
@@ -104,21 +104,28 @@ func parseGroupMap(mappings []string) (map[string]string, error) {
 	return groups, nil
 }
 
+// maxKeySetFile limits how much of a key set is read, in bytes. The node checks the exact size.
+const maxKeySetFile = 1 << 20
+
 // readKeySet returns the contents of a file with an issuer's public keys (JWKS), or "" if path is empty.
 func readKeySet(path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
 
-	data, err := os.ReadFile(path)
+	file, err := textfile.Read(path, maxKeySetFile)
 	if err != nil {
+		return "", err
+	}
+	if err := file.Check(); err != nil {
 		return "", err
 	}
 
 	// An empty file would create a rule without keys, and the nodes would then try to fetch the keys from the issuer.
-	if len(data) == 0 {
+	keys := textfile.Trim(file.Text)
+	if keys == "" {
 		return "", fmt.Errorf("%s is empty; fill it with `kubectl get --raw /openid/v1/jwks`", path)
 	}
 
-	return string(data), nil
+	return keys, nil
 }

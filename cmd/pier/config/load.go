@@ -1,13 +1,10 @@
 package config
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -17,6 +14,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"pier/internal/spelling"
+	"pier/internal/textfile"
+	"pier/internal/yamldoc"
 )
 
 // FileFlag is the name of the flag that gives the path of the configuration file.
@@ -212,20 +211,20 @@ func (l *loader) reportUnknownVariables(variables map[string]string) {
 
 // applyFile applies the settings in a YAML configuration file, and reports any errors in line order.
 func (l *loader) applyFile(path string) {
-	data, err := os.ReadFile(path)
+	file, err := textfile.Read(path, yamldoc.MaxSize)
 	if err != nil {
 		l.report("read the configuration", err)
 		return
 	}
 
-	var values map[string]yaml.Node
-	decoder := yaml.NewDecoder(bytes.NewReader(data))
-	if err := decoder.Decode(&values); err != nil && !errors.Is(err, io.EOF) {
-		l.report(path, err)
+	root, err := yamldoc.Parse(file)
+	if root == nil {
+		l.errs = append(l.errs, err) // The error is nil for an empty file.
 		return
 	}
-	if hasMoreDocuments(decoder) {
-		l.report(path, errors.New("want one YAML document; remove the --- line between the settings"))
+	if root.Kind != yaml.MappingNode {
+		l.errs = append(l.errs, file.Errorf(root.Line, "want settings in the form NAME: VALUE, with a space after the colon"))
+		return
 	}
 
 	settings := make(map[string]Setting)
@@ -233,9 +232,9 @@ func (l *loader) applyFile(path string) {
 		settings[setting.Name] = setting
 	}
 
-	byLine := func(a, b string) int { return cmp.Compare(values[a].Line, values[b].Line) }
-	for _, key := range slices.SortedFunc(maps.Keys(values), byLine) {
-		source := fmt.Sprintf("%s:%d: %s", path, values[key].Line, key)
+	for pair := range slices.Chunk(root.Content, 2) {
+		key, value := pair[0].Value, pair[1]
+		source := fmt.Sprintf("%s:%d: %s", path, value.Line, key)
 
 		// Underscores are accepted too, because the files of `pier apply` use them.
 		name := strings.ReplaceAll(key, "_", "-")
@@ -250,7 +249,7 @@ func (l *loader) applyFile(path string) {
 			continue
 		}
 
-		text, err := flagText(values[key], setting.Type() == "strings")
+		text, err := flagText(value, setting.Type() == "strings")
 		if err != nil {
 			l.invalid[name] = true
 			l.report(source, err)
@@ -261,23 +260,9 @@ func (l *loader) applyFile(path string) {
 	}
 }
 
-// hasMoreDocuments reports whether the rest of a YAML stream contains anything but empty documents.
-func hasMoreDocuments(decoder *yaml.Decoder) bool {
-	for {
-		var document any
-		err := decoder.Decode(&document)
-		if errors.Is(err, io.EOF) {
-			return false
-		}
-		if err != nil || document != nil {
-			return true
-		}
-	}
-}
-
 // flagText converts a YAML value to the text that the equivalent flag would have. It accepts a sequence only if the
 // setting is a list.
-func flagText(value yaml.Node, list bool) (string, error) {
+func flagText(value *yaml.Node, list bool) (string, error) {
 	switch {
 	case value.Kind == yaml.SequenceNode && list:
 		var items []string

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"pier/api/certs"
 	"pier/api/certs/acme"
@@ -49,12 +50,28 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
+// checkTexts finds the values that would name another file or node than their author sees.
+func (p *problems) checkTexts(c Config) {
+	for _, setting := range c.Settings() {
+		text, isText := setting.field.(*string)
+		if !isText {
+			continue
+		}
+
+		p.require(!strings.ContainsFunc(*text, unicode.IsControl), setting.Name,
+			"the value has a control character; if it comes from a file with Windows line endings, convert that file")
+		p.require(!strings.HasPrefix(*text, "~"), setting.Name,
+			"Pier doesn't replace ~ with a home directory; write the full path, or ./~ for a directory with that name")
+	}
+}
+
 // problems returns everything that is wrong with the settings.
 func (c Config) problems() problems {
 	var p problems
 	p.require(c.Name != "" && len(c.Name) <= 100, "name", "want 1 to 100 characters")
 	p.require(c.DataDir != "", "data-dir", "want a directory")
 
+	p.checkTexts(c)
 	p.checkAddresses(c)
 	p.checkVirtualIP(c)
 	p.checkCluster(c)

@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/apply"
+	"pier/internal/textfile"
 	"pier/test/kit/tier"
 )
 
@@ -52,7 +53,7 @@ func TestCollidingEntriesAreNamedAndHeld(t *testing.T) {
 		replay(t, "admin", func(t *testing.T, m *migration) {
 			dir := t.TempDir()
 			m.Must(os.WriteFile(dir+"/url", []byte("https://audit.lan"), 0o600))
-			file, err := apply.Parse(strings.NewReader(test.existing))
+			file, err := apply.Parse(textfile.File{Text: test.existing})
 			m.Must(err)
 			m.addUsers("root")
 			m.apply(file, dir)

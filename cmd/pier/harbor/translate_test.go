@@ -1,7 +1,6 @@
 package harbor
 
 import (
-	"bytes"
 	"flag"
 	"fmt"
 	"maps"
@@ -14,6 +13,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/apply"
+	"pier/internal/textfile"
 	"pier/test/kit/ociclient"
 	"pier/test/kit/tier"
 )
@@ -46,7 +46,7 @@ func TestTranslationAppliesAndKeepsTheRobotsLogins(t *testing.T) {
 			m.Must(err)
 			got += fmt.Sprintf("-- %s --\n%s", filepath.Base(path), text)
 
-			file, err := apply.Parse(bytes.NewReader(text))
+			file, err := apply.Parse(textfile.File{Text: string(text)})
 			m.Must(err)
 			file.Upstreams = nil // Their registries aren't running.
 			m.apply(file, dir)

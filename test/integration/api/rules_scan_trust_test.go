@@ -8,6 +8,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/apply"
+	"pier/internal/textfile"
 	"pier/test/kit/bubble"
 	"pier/test/kit/harness"
 )
@@ -21,7 +22,7 @@ func (g gatedSite) dismissedCandidate(author account) harness.Image {
 
 // applyAs applies a file, and returns the number of planned changes.
 func (s *site) applyAs(api *client.Client, text string) (int, error) {
-	file, err := apply.Parse(strings.NewReader(text))
+	file, err := apply.Parse(textfile.File{Text: text})
 	s.Must(err)
 
 	options := apply.Options{Remote: api != s.operator, Warn: func(string) {}}

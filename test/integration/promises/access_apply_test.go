@@ -11,6 +11,7 @@ import (
 	"pier/cmd/pier/apply"
 	"pier/fsm"
 	"pier/internal/oci"
+	"pier/internal/textfile"
 	"pier/test/kit/bubble"
 	"pier/test/kit/cosign"
 	"pier/test/kit/harness"
@@ -46,7 +47,7 @@ upstreams: [{name: quay.io, settings: {offline: true, allow: b/*}}]
 
 // planFile returns the changes that applying a file with pruning would make.
 func (g *securedCluster) planFile(text string) ([]apply.Change, error) {
-	file, err := apply.Parse(strings.NewReader(text))
+	file, err := apply.Parse(textfile.File{Text: text})
 	g.Must(err)
 	return apply.Plan(g.T.Context(), g.Nodes[0].Control(), file, apply.Options{Prune: true, Warn: func(string) {}})
 }

@@ -18,6 +18,8 @@ import (
 	"pier/cmd/pier/apply"
 	"pier/cmd/pier/cli"
 	"pier/internal/pattern"
+	"pier/internal/textfile"
+	"pier/internal/yamldoc"
 )
 
 const applyHelp = "The file can have the sections replication, limits, robots, groups, grants, trust, providers,\n" +
@@ -105,27 +107,17 @@ func (o *applyOptions) run(cmd *cobra.Command, _ []string) error {
 }
 
 func (o *applyOptions) readFile(path string) (apply.File, error) {
-	if path == "-" {
-		return apply.Parse(o.Cmd.InOrStdin())
-	}
-
-	f, err := os.Open(path)
+	text, err := textfile.ReadArgument(path, o.Cmd.InOrStdin(), yamldoc.MaxSize)
 	if err != nil {
 		return apply.File{}, err
 	}
-	defer func() { _ = f.Close() }()
-
-	file, err := apply.Parse(f)
-	if err != nil {
-		return apply.File{}, fmt.Errorf("%s: %w", path, err)
-	}
-
-	return file, nil
+	return apply.Parse(text)
 }
 
-// paths returns the file that the user has named, or the YAML files of a directory.
+// paths returns the file that the user has named, or the YAML files of a directory. It leaves out hidden files, such as
+// the ._ files that macOS adds to a copy.
 func (o *applyOptions) paths() []string {
-	names, _ := fs.Glob(os.DirFS(o.file), "*.y*ml") // Reading the path explains why it has no such files.
+	names, _ := fs.Glob(os.DirFS(o.file), "[^.]*.y*ml") // Reading the path explains why it has no such files.
 	if len(names) == 0 {
 		return []string{o.file}
 	}

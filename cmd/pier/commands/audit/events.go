@@ -19,8 +19,12 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/cli"
 	"pier/internal/disk"
+	"pier/internal/textfile"
 	"pier/internal/wait"
 )
+
+// maxCursorFile is the maximum size of the file that holds the cursor, in bytes.
+const maxCursorFile = 4096
 
 // eventsOptions holds the flags of `pier audit events`, and the command's position in the event log.
 type eventsOptions struct {
@@ -90,11 +94,11 @@ func (o *eventsOptions) prepareRequest() error {
 	}
 
 	if o.cursorFile != "" && request.After == "" {
-		saved, err := os.ReadFile(o.cursorFile)
+		saved, err := textfile.Read(o.cursorFile, maxCursorFile)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		request.After = strings.TrimSpace(string(saved))
+		request.After = textfile.Trim(saved.Text)
 	}
 
 	// By default, --follow and --exec start with the next event, so that a script doesn't run for the whole history.

@@ -1,19 +1,15 @@
 package repo
 
 import (
-	"errors"
-	"io"
-	"os"
-	"unicode/utf8"
-
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/textfile"
 )
 
-// maxReadmeFile limits how much of a file is read. The node checks the exact size, after converting line breaks.
-const maxReadmeFile = 128 << 10
+// maxReadmeFile limits how much of a file is read. The node checks the size again.
+const maxReadmeFile = 64 << 10
 
 func newSet(s *cli.Session) *cobra.Command {
 	var description, readmeFile string
@@ -56,24 +52,11 @@ func readReadme(cmd *cobra.Command, path string) (string, error) {
 		return "", nil
 	}
 
-	in := cmd.InOrStdin()
-	if path != "-" {
-		file, err := os.Open(path)
-		if err != nil {
-			return "", err
-		}
-		defer func() { _ = file.Close() }()
-		in = file
-	}
-
-	data, err := io.ReadAll(io.LimitReader(in, maxReadmeFile+1))
+	file, err := textfile.ReadArgument(path, cmd.InOrStdin(), maxReadmeFile)
 	if err != nil {
 		return "", err
 	}
 
 	// The node can't detect invalid UTF-8, because encoding the request would replace it.
-	if len(data) > maxReadmeFile || !utf8.Valid(data) {
-		return "", errors.New("the README must be UTF-8 text of at most 64 KiB; convert or shorten the file")
-	}
-	return string(data), nil
+	return file.Text, file.Check()
 }

@@ -116,7 +116,7 @@ func newTestTrust(s *cli.Session) *cobra.Command {
 }
 
 func testTrustRules(s *cli.Session, _ []string) error {
-	token, err := cli.FirstLine(s.Cmd.InOrStdin(), "the token")
+	token, err := cli.ReadSecret(s.Cmd, "-")
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"pier/cmd/pier/cli"
+	"pier/internal/textfile"
 )
 
 // Container tools don't merge their configuration files: a new file replaces what other files say about a registry.
@@ -39,7 +40,7 @@ func parseRegistriesConf(data []byte) ([]registryTable, error) {
 			Registries []string `toml:"registries"`
 		} `toml:"registries"`
 	}
-	if err := toml.Unmarshal(data, &conf); err != nil {
+	if err := toml.NewDecoder(textfile.NewReader(bytes.NewReader(data))).Decode(&conf); err != nil {
 		return nil, err
 	}
 

@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/textfile"
 )
 
 func newImport(s *cli.Session) *cobra.Command {
@@ -37,37 +37,44 @@ type importOutput struct {
 	Added int `json:"added"`
 }
 
+// maxHtpasswdSize is the maximum size of an htpasswd file, in bytes.
+const maxHtpasswdSize = 64 << 20
+
 // importUsers adds the users in an htpasswd file. It continues after an invalid line, and returns the errors of all
 // such lines at the end. Any other error, such as an unreachable node, ends the import.
-func importUsers(s *cli.Session, file string, groups []string) error {
-	if file == "" {
+func importUsers(s *cli.Session, path string, groups []string) error {
+	if path == "" {
 		return cli.UsageError("add --htpasswd with the file to import")
 	}
 
-	data, err := os.ReadFile(file)
+	file, err := textfile.ReadArgument(path, s.Cmd.InOrStdin(), maxHtpasswdSize)
 	if err != nil {
 		return err
 	}
 
+	// A file in the wrong encoding must add no user at all.
+	var entries []textfile.Entry
+	for entry, err := range file.Entries() {
+		if err != nil {
+			return err
+		}
+		entries = append(entries, entry)
+	}
+
 	var failed []error
 	added := 0
-	for n, line := range strings.Split(string(data), "\n") {
-		text := strings.TrimSpace(line)
-		if text == "" || strings.HasPrefix(text, "#") {
-			continue
-		}
-
-		err := importUser(s, text, groups)
+	for _, entry := range entries {
+		err := importUser(s, entry.Text, groups)
 		if err == nil {
 			added++
 			continue
 		}
 
 		if !isBadEntry(err) {
-			failed = append(failed, fmt.Errorf("the import stopped at line %d: %w", n+1, err))
+			failed = append(failed, fmt.Errorf("the import stopped at line %d: %w", entry.Line, err))
 			break
 		}
-		failed = append(failed, fmt.Errorf("line %d: %w", n+1, err))
+		failed = append(failed, file.Errorf(entry.Line, "%w", err))
 	}
 
 	if err := s.Show(importOutput{Added: added}, "added %s", cli.Counted(added, "user")); err != nil {
@@ -94,6 +101,8 @@ func importUser(s *cli.Session, line string, groups []string) error {
 	if !ok {
 		return errNotHtpasswd
 	}
+
+	hash, _, _ = strings.Cut(hash, ":") // nginx allows a comment as the third field.
 
 	request := client.UserRequest{Name: name, Hash: hash, Groups: groups}
 	if _, err := s.Call(client.AddUser, request); err != nil {

@@ -3,7 +3,6 @@ package user
 import (
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/cli"
 	"pier/internal/pattern"
+	"pier/internal/textfile"
 )
 
 func newPassword(s *cli.Session) *cobra.Command {
@@ -103,15 +103,22 @@ func readPasswordChange(cmd *cobra.Command, password cli.PasswordFlags) (client.
 		return client.PasswordChange{Current: current, New: replacement}, err
 	}
 
-	data, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), cli.MaxSecretInput))
-	text := strings.ReplaceAll(string(data), "\r\n", "\n")
-	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
-	if err != nil || len(lines) != 2 {
-		formatErr := errors.New("want two lines of input: the current password, then the new one")
-		return client.PasswordChange{}, errors.Join(err, formatErr)
+	file, err := textfile.ReadArgument("-", cmd.InOrStdin(), textfile.MaxSecret)
+	if err != nil {
+		return client.PasswordChange{}, err
 	}
 
-	return client.PasswordChange{Current: lines[0], New: lines[1]}, nil
+	both, err := file.Secret()
+	if err != nil {
+		return client.PasswordChange{}, err
+	}
+
+	lines := strings.Split(both, "\n")
+	if len(lines) != 2 {
+		return client.PasswordChange{}, errors.New("want two lines of input: the current password, then the new one")
+	}
+
+	return client.PasswordChange{Current: textfile.Trim(lines[0]), New: textfile.Trim(lines[1])}, nil
 }
 
 // isOrdinaryUser reports whether the caller is logged in under the given name and is not an administrator.
