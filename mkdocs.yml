@@ -127,6 +127,7 @@ nav:
       - Cheat sheet: reference/cheat-sheet.md
       - Commands: reference/commands.md
       - Command-line conventions: reference/conventions.md
+      - Files: reference/files.md
       - Stability: reference/stability.md
       - Settings: reference/configuration.md
       - Helm chart: reference/helm-chart.md

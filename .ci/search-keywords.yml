@@ -45,6 +45,7 @@ guides/webhooks: notification notify slack push trigger
 guides/zones: rack availability az
 reference/configuration: config configuration file option environment variable flag
 reference/conventions: shell completion autocomplete bash zsh fish
+reference/files: bom byte order mark utf-16 crlf windows encoding pem der p7b
 reference/limits: rate limiting throttling 429
 reference/retries: retry backoff resume buildx 502 503
 reference/stability: compatibility semver versioning deprecation breaking change

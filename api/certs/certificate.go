@@ -38,7 +38,7 @@ func FromFiles(certFile, keyFile string, now func() time.Time, logger *slog.Logg
 			return nil, err
 		}
 
-		text := cafile.Encode(chain) + cafile.Encode(key)
+		text := cafile.Format(chain) + cafile.Format(key)
 		if text == loaded {
 			return nil, nil
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -14,6 +15,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -41,6 +43,7 @@ func TestEveryFormOfEveryFileWorks(t *testing.T) {
 		}
 
 		params := scriptParams("testdata/forms")
+		params.Cmds["await-root"] = awaitRoot
 		setUp := params.Setup
 
 		params.Setup = func(e *testscript.Env) error {
@@ -53,6 +56,16 @@ func TestEveryFormOfEveryFileWorks(t *testing.T) {
 
 		t.Run(form.Name, func(t *testing.T) { testscript.Run(t, params) })
 	}
+}
+
+// awaitRoot implements the script command `await-root DIR`, which waits until the node in that data directory has added
+// the user of its settings.
+func awaitRoot(ts *testscript.TestScript, _ bool, args []string) {
+	poll(ts, "the node didn't add the user root", func() bool {
+		var output strings.Builder
+		code := run(context.Background(), []string{"user", "ls", "-q", "--data-dir", ts.MkAbs(args[0])}, &output, io.Discard)
+		return code == 0 && output.String() == "root\n"
+	})
 }
 
 // saveInForm writes a directory's files again in one of the saved.Forms, and adds the generated ones.

@@ -119,8 +119,8 @@ func (s *blockScanner) abandon() {
 
 func (s *blockScanner) fail(line int, err error) { s.err = cmp.Or(s.err, lineError(line, err)) }
 
-// Encode returns the blocks as PEM text without comments, in the form that every other program reads.
-func Encode(blocks []Block) string {
+// Format returns the blocks as PEM text without comments, in the form that every other program reads.
+func Format(blocks []Block) string {
 	var text strings.Builder
 	for _, block := range blocks {
 		text.Write(pem.EncodeToMemory(block.Block))

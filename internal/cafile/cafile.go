@@ -182,5 +182,5 @@ func ReadCA(path string) (string, error) {
 		}
 	}
 
-	return Encode(blocks), nil
+	return Format(blocks), nil
 }

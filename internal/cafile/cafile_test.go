@@ -139,7 +139,7 @@ func FuzzBlocks(f *testing.F) {
 			}
 		}
 
-		again, err := cafile.Blocks(cafile.Encode(blocks))
+		again, err := cafile.Blocks(cafile.Format(blocks))
 		isSame := slices.EqualFunc(blocks, again, func(a, b cafile.Block) bool { return slices.Equal(a.Bytes, b.Bytes) })
 		if len(blocks) != begun || err != nil || !isSame {
 			t.Errorf("%q has %d blocks, and %d after encoding (%v), want %d", text, len(blocks), len(again), err, begun)

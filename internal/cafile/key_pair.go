@@ -24,7 +24,7 @@ func LoadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
 
 // KeyPair is like tls.X509KeyPair, but returns ErrEncryptedKey instead of calling such a key malformed.
 func KeyPair(chain, key []Block) (tls.Certificate, error) {
-	pair, err := tls.X509KeyPair([]byte(Encode(chain)), []byte(Encode(key)))
+	pair, err := tls.X509KeyPair([]byte(Format(chain)), []byte(Format(key)))
 	if err != nil && slices.ContainsFunc(key, isEncrypted) {
 		return pair, ErrEncryptedKey
 	}

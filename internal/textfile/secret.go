@@ -13,14 +13,17 @@ import (
 // MaxSecret is the maximum size of a secret, in bytes.
 const MaxSecret = 64 << 10
 
+// ErrEmpty means that a file has no secret where one is expected.
+var ErrEmpty = errors.New("the secret is empty; put it on the first line")
+
 var (
 	errNotText = errors.New("this isn't UTF-8 text; save the file with the encoding UTF-8")
 	errControl = errors.New("the secret contains a control character or a byte order mark; remove it")
 )
 
 // Secret returns the password, token or secret URL on the first line of r, as Trim leaves it. It doesn't wait for more
-// than that line, so r may be a terminal. It fails if the line is empty or too long, or isn't UTF-8 text without
-// control characters. Errors call the input name, and never quote it.
+// than that line, so r may be a terminal. It returns ErrEmpty, or fails if the line is too long, or isn't UTF-8 text
+// without control characters. Errors call the input name, and never quote it.
 func Secret(name string, r io.Reader) (string, error) {
 	line, err := bufio.NewReader(io.LimitReader(NewReader(r), MaxSecret+1)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -55,7 +58,7 @@ func (f File) Secret() (string, error) {
 
 	secret := Trim(f.Text)
 	if secret == "" {
-		return "", f.Errorf(1, "the secret is empty; put it on the first line")
+		return "", f.Errorf(1, "%w", ErrEmpty)
 	}
 	return secret, nil
 }

@@ -121,6 +121,11 @@ var promiseTests = map[string][]string{
 		"promises.TestEveryInputHasACase",
 		"promises.TestEveryInputHasAnEffect",
 	},
+	"A file as people save it": {
+		"pier.TestEveryFormOfEveryFileWorks",
+		"api.TestPastedSecretsAreStoredLikeCleanOnes",
+		"cafile.TestNoCertificateIsSkippedInSilence",
+	},
 	"says that you can stop a node": {
 		"promises.TestDrainedNodeCanStopWithoutBreakingPulls",
 		"promises.TestSecondDrainIsRefused",

@@ -82,7 +82,7 @@ func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, err
 			return nil, err
 		}
 
-		text := cafile.Encode(blocks)
+		text := cafile.Format(blocks)
 		if text == loaded {
 			return nil, nil
 		}

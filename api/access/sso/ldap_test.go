@@ -44,7 +44,7 @@ func TestInvalidProviderSettingsAreRejected(t *testing.T) {
 		"a base in it":      {func(l *client.LDAP) { l.URLs = []string{"ldaps://x/dc=example"} }, "ldaps://HOST"},
 		"no base":           {func(l *client.LDAP) { l.Base = "" }, "the user base DN"},
 		"a base that isn't": {func(l *client.LDAP) { l.Base = "people" }, "the user base DN"},
-		"no CA":             {func(l *client.LDAP) { l.CA = "x" }, "CA"},
+		"no CA":             {func(l *client.LDAP) { l.CA = "x" }, "no PEM certificate"},
 		"no bind password":  {func(l *client.LDAP) { l.BindDN = "cn=x" }, "or neither"},
 		"no bind DN":        {func(l *client.LDAP) { l.BindPassword = "x" }, "or neither"},
 		"a filter":          {func(l *client.LDAP) { l.Filter = "(&(uid={user})(!(x=1)))" }, ""},

@@ -77,6 +77,7 @@ func TestIneffectiveSettingsAreRefused(t *testing.T) {
 		"PIER_PUBLIC_URL=https://a.lan/registry", "PIER_PUBLIC_URL=https://a.lan?x", "PIER_PUBLIC_URL=https://a.lan/#x",
 		"PIER_ACME_EMAIL=me@a.example", "PIER_ACME_CA_FILE=ca", "PIER_ACME_DIRECTORY=https://ca.lan",
 		"PIER_HOSTNAMES=a.lan:5000", "PIER_HOSTNAMES=https://a.lan", "PIER_PORT=5000", "PIER_CLUSTER_PORT=7000",
+		"PIER_DATA_DIR=~/pier", "PIER_BLOB_DIR=~", "PIER_DATA_DIR=/srv/pier\r",
 	} {
 		name, _, _ := strings.Cut(variable, "=")
 		if _, err := loadConfig(t, "", []string{variable}); err == nil || !strings.HasPrefix(err.Error(), name+": ") {
@@ -86,7 +87,7 @@ func TestIneffectiveSettingsAreRefused(t *testing.T) {
 
 	for file, valid := range map[string]bool{
 		"name: a\n---\nreplicas: 3\n": false, "name: a\nname: b\n": false, "---\nname: a\n---\n": true, "# empty\n": true,
-		"hostnames: [a.lan, '2001:db8::1']\n": true,
+		"hostnames: [a.lan, '2001:db8::1']\n": true, "data-dir: ./~/pier\n": true, "name:a\n": false,
 	} {
 		if _, err := loadConfig(t, file, nil); (err == nil) != valid {
 			t.Errorf("Load of the file %q = %v, want success: %t", file, err, valid)

@@ -59,7 +59,7 @@ func (p *problems) checkTexts(c Config) {
 		}
 
 		p.require(!strings.ContainsFunc(*text, unicode.IsControl), setting.Name,
-			"the value has a control character; if it comes from a file with Windows line endings, convert that file")
+			"the value has a line break or another control character, perhaps from a file with Windows line endings")
 		p.require(!strings.HasPrefix(*text, "~"), setting.Name,
 			"Pier doesn't replace ~ with a home directory; write the full path, or ./~ for a directory with that name")
 	}

@@ -96,7 +96,7 @@ func TestUnusableCertificateFilesPreventTheStart(t *testing.T) {
 
 		for want, access := range map[string]config.Access{
 			"tls-client-ca": {TLS: "auto", TLSClientCA: none}, none: {TLSCert: none, TLSKey: none},
-			"acme-ca-file: open": missing, "no PEM certificate": bad,
+			"acme-ca-file: open": missing, "no PEM block": bad,
 		} {
 			cfg := config.Default()
 			cfg.DataDir, cfg.Access = filepath.Join(t.TempDir(), "data"), access

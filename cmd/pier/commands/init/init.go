@@ -16,6 +16,7 @@ import (
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/provision"
+	"pier/internal/textfile"
 )
 
 const (
@@ -106,7 +107,7 @@ func (o *initOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	opts.Invite, err = cli.ReadInvite(cmd, o.invite)
-	if err != nil {
+	if err != nil && !errors.Is(err, textfile.ErrEmpty) {
 		return err
 	}
 	// A script that failed to get an invite must not create a second registry.

@@ -133,7 +133,7 @@ func readPublicKeys(files []string) ([]string, error) {
 			return nil, cli.UsageError("%s has a private key; use the public key, such as cosign.pub", file)
 		}
 
-		keys = append(keys, cafile.Encode(blocks))
+		keys = append(keys, cafile.Format(blocks))
 	}
 
 	return keys, nil
