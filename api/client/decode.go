@@ -177,7 +177,7 @@ func decodeField(data []byte, field Field, target reflect.Value) error {
 	switch {
 	case field.Size:
 		if !isText {
-			text = string(data)
+			text = string(data) + "B" // A JSON number is an exact number of bytes, however small it is.
 		}
 		return decodeSize(text, target)
 

@@ -296,15 +296,14 @@ func parseCount(form url.Values, field string) (int, error) {
 // parseSize reads a positive size from a form field, and returns it in bytes. It returns 0 if the field is empty.
 func parseSize(form url.Values, field string) (int64, error) {
 	text := form.Get(field)
-	if text == "" || units.IsUnlimited(text) {
+	if text == "" {
 		return 0, nil
 	}
 
-	size, err := units.ParseSize(text)
-	if err != nil || size == 0 {
-		return 0, model.Blamef(field, apierr.New(http.StatusBadRequest, apierr.Invalid,
-			"%s %.40q: want a size above zero, such as 500GiB", field, text),
-			"want a size above zero, such as 500GiB")
+	size, err := units.ParseQuota(text)
+	if err != nil {
+		return 0, model.Blamef(field,
+			apierr.New(http.StatusBadRequest, apierr.Invalid, "%s %.40q: %v", field, text, err), "%v", err)
 	}
 	return size, nil
 }

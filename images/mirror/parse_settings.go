@@ -13,10 +13,6 @@ import (
 	"pier/internal/units"
 )
 
-// minBareLimit is the smallest size limit, in bytes, that may be written without a unit. A smaller number has almost
-// certainly lost its unit, and would evict the whole cache.
-const minBareLimit = 1 << 20
-
 // namePrefix is the type of the setting "as". Users write the empty prefix as a slash.
 type namePrefix string
 
@@ -157,7 +153,7 @@ func parseSetting(field any, text string) error {
 			return units.ErrDuration
 		}
 	case *int64:
-		*field, err = parseLimit(cmp.Or(text, "0"))
+		*field, err = units.ParseSizeLimit(cmp.Or(text, "0"))
 	case *bool:
 		*field, err = strconv.ParseBool(cmp.Or(text, "false"))
 		if err != nil {
@@ -166,12 +162,4 @@ func parseSetting(field any, text string) error {
 	}
 
 	return err
-}
-
-func parseLimit(text string) (int64, error) {
-	if bare, err := strconv.ParseFloat(text, 64); err == nil && bare > 0 && bare < minBareLimit {
-		return 0, units.ErrSize
-	}
-
-	return units.ParseSizeLimit(text)
 }

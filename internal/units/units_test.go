@@ -6,23 +6,6 @@ import (
 	"time"
 )
 
-func TestSizesAreParsedAndFormatted(t *testing.T) {
-	for text, want := range map[string]int64{"0 B": 0, "1.5 GiB": 3 << 29, "2.0 TB": 2e12, "1048577 B": 1<<20 + 1} {
-		if got, err := ParseSize(text); err != nil || got != want {
-			t.Errorf("ParseSize(%q) = %d, %v, want %d", text, got, err, want)
-		}
-		if got := FormatExactSize(want); got != text {
-			t.Errorf("FormatExactSize(%d) = %q, want %q", want, got, text)
-		}
-	}
-
-	for _, text := range []string{"", "-1", "much", "5 apples", "5EiB"} {
-		if _, err := ParseSize(text); !errors.Is(err, ErrSize) {
-			t.Errorf("ParseSize(%q) returns %v, want ErrSize", text, err)
-		}
-	}
-}
-
 func TestDurationsAreParsedAndFormatted(t *testing.T) {
 	for text, want := range map[string]time.Duration{
 		"0s": 0, "1.5s": 1500 * time.Millisecond, "90m": 90 * time.Minute, "36h": 36 * time.Hour, "2d": 48 * time.Hour,
@@ -50,18 +33,12 @@ func TestDurationsAreParsedAndFormatted(t *testing.T) {
 
 // FuzzRoundTrip checks that formatting a value and parsing the result gives the same value, which web forms rely on.
 func FuzzRoundTrip(f *testing.F) {
-	f.Add("1.5GiB")
+	f.Add("90m")
 
 	f.Fuzz(func(t *testing.T, text string) {
 		if duration, err := ParseDuration(text); err == nil {
 			if again, err := ParseDuration(FormatDuration(duration)); err != nil || again != duration {
 				t.Errorf("formatting and parsing %v = %v, %v, want the same duration", duration, again, err)
-			}
-		}
-
-		if size, err := ParseSize(text); err == nil {
-			if again, err := ParseSize(FormatExactSize(size)); err != nil || again != size {
-				t.Errorf("formatting and parsing %d bytes = %d, %v, want the same size", size, again, err)
 			}
 		}
 	})

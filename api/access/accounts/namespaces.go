@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -54,11 +55,9 @@ func (a *Accounts) AddNamespace(
 		return model.Blame("name", invalid(err))
 	}
 
-	hasQuota := in.Quota != "" && !units.IsUnlimited(in.Quota)
-	quota, err := units.ParseSize(in.Quota)
-	if hasQuota && (err != nil || quota == 0) {
-		return model.Blamef("quota", invalidf("quota %.40q: want a size above zero, such as 500GiB", in.Quota),
-			"want a size above zero, such as 500GiB")
+	quota, err := units.ParseQuota(cmp.Or(in.Quota, "unlimited"))
+	if err != nil {
+		return model.Blamef("quota", invalidf("quota %.40q: %v", in.Quota, err), "%v", err)
 	}
 
 	// The same owner is accepted, so that a request which failed before it set the quota can be repeated.
@@ -82,7 +81,7 @@ func (a *Accounts) AddNamespace(
 	}
 	granted(grant)
 
-	if hasQuota {
+	if quota > 0 {
 		policy := fsm.Policy{Pattern: grant.Pattern, Quota: quota}
 		_, err = s.Propose(ctx, fsm.EditPolicy{Put: fsm.PutPolicy{Policy: policy}})
 	}

@@ -154,7 +154,7 @@ func decodeScalar(n *yaml.Node, v reflect.Value, key string) error {
 		// The only int64 in a file is a quota, which is written as a size with a unit.
 		size, err := units.ParseSizeLimit(n.Value)
 		if err != nil {
-			return wrongType(n, key, "a size, such as 500GiB")
+			return fmt.Errorf("line %d: %.40s: %w", n.Line, key, err)
 		}
 		v.SetInt(size)
 

@@ -50,7 +50,7 @@ type Config struct {
 	RaftTimeout       time.Duration
 	RepairDelay       time.Duration
 	MaxVoters         int
-	ReplicationRate   Size
+	ReplicationRate   Rate
 	DiskReserve       Reserve
 	UploadTTL         time.Duration
 	BlobSource        string
@@ -211,20 +211,20 @@ func (s Setting) String() string {
 	return fmt.Sprint(reflect.ValueOf(s.field).Elem())
 }
 
-// Size is a limit in bytes, or 0 for none.
-type Size int64
+// Rate is a limit in bytes per second, or 0 for none.
+type Rate int64
 
-// String formats the size with a unit.
-func (s *Size) String() string { return units.FormatSize(int64(*s)) }
+// String formats the rate as a size with a unit.
+func (r *Rate) String() string { return units.FormatExactSize(int64(*r)) }
 
-// UnmarshalText parses a size such as "50MiB", or "unlimited". It fails if units.ParseSizeLimit rejects the text.
-func (s *Size) UnmarshalText(text []byte) error {
-	n, err := units.ParseSizeLimit(string(text))
+// UnmarshalText parses a size such as "50MiB", or "unlimited". It returns the errors of units.ParseRate.
+func (r *Rate) UnmarshalText(text []byte) error {
+	n, err := units.ParseRate(string(text))
 	if err != nil {
 		return err
 	}
 
-	*s = Size(n)
+	*r = Rate(n)
 	return nil
 }
 
@@ -236,19 +236,15 @@ type Capacity struct {
 	Explicit bool
 }
 
-// minCapacity is the smallest capacity other than 0, in bytes. A smaller number probably lacks its unit, and would
-// leave the node with almost no blobs.
-const minCapacity = 1_000_000
-
 // String returns "auto", or the explicit capacity with a unit.
 func (c *Capacity) String() string {
 	if !c.Explicit {
 		return "auto"
 	}
-	return units.FormatSize(c.Bytes)
+	return units.FormatExactSize(c.Bytes)
 }
 
-// UnmarshalText parses "auto", "0" or a size such as "2TiB". It fails for other text, and for nonzero sizes below 1 MB.
+// UnmarshalText parses "auto", "0" or a size such as "2TiB". It fails for other text.
 func (c *Capacity) UnmarshalText(text []byte) error {
 	if string(text) == "auto" {
 		*c = Capacity{}
@@ -256,9 +252,11 @@ func (c *Capacity) UnmarshalText(text []byte) error {
 	}
 
 	size, err := units.ParseSize(string(text))
-	tooSmall := size > 0 && size < minCapacity
-	if err != nil || tooSmall {
-		return errors.New("want auto, 0 for a cache node, or a size of at least 1MB, such as 2TiB")
+	if errors.Is(err, units.ErrSize) {
+		return errors.New("want auto, 0 for a cache node, or a size such as 2TiB")
+	}
+	if err != nil {
+		return err
 	}
 
 	*c = Capacity{Bytes: size, Explicit: true}
@@ -271,7 +269,7 @@ type Reserve disk.Reserve
 // String formats the reserve as a size or as a percentage, whichever was specified.
 func (r *Reserve) String() string {
 	if r.Bytes > 0 {
-		return units.FormatSize(r.Bytes)
+		return units.FormatExactSize(r.Bytes)
 	}
 	return strconv.FormatFloat(r.Share*100, 'g', 6, 64) + "%"
 }
@@ -280,10 +278,10 @@ func (r *Reserve) String() string {
 // percentages above 90.
 func (r *Reserve) UnmarshalText(text []byte) error {
 	if number, ok := strings.CutSuffix(string(text), "%"); ok {
-		percent, err := strconv.ParseFloat(number, 64)
+		percent, err := strconv.ParseFloat(strings.TrimSpace(number), 64)
 		inRange := percent >= 0 && percent <= 90 // This also excludes NaN, which ParseFloat accepts.
 		if err != nil || !inRange {
-			return errors.New("want a percentage from 0% to 90%")
+			return errors.New("want a percentage from 0% to 90%, such as 2.5%")
 		}
 
 		*r = Reserve{Share: percent / 100}
@@ -291,8 +289,11 @@ func (r *Reserve) UnmarshalText(text []byte) error {
 	}
 
 	size, err := units.ParseSize(string(text))
-	if err != nil {
+	if errors.Is(err, units.ErrSize) {
 		return errors.New("want a percentage such as 5% or a size such as 10GiB")
+	}
+	if err != nil {
+		return err
 	}
 
 	*r = Reserve{Bytes: size}

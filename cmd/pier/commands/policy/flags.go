@@ -79,7 +79,7 @@ func parseFlag(field client.RuleField, text string) error {
 	if size, isSize := field.Value.(*int64); isSize && text != "" {
 		bytes, err := units.ParseSizeLimit(text)
 		if err != nil {
-			return cli.UsageError("--%s %s: want a size above zero, such as 500GiB", field.Name, text)
+			return cli.UsageError("--%s %s: %w", field.Name, text, err)
 		}
 		*size = bytes
 	}
