@@ -56,6 +56,8 @@ func Finalize(cmd *cobra.Command) {
 	cmd.Long = strings.TrimSpace(cmd.Short + ".\n\n" + cmd.Long)
 	addQuiet(cmd)
 	aliasFlags(cmd.Flags())
+	cmd.Flags().VisitAll(useDecimal)
+	cmd.PersistentFlags().VisitAll(useDecimal)
 
 	if TakesOnlyCommands(cmd) {
 		cmd.Args = rejectUnknownCommand
