@@ -72,9 +72,12 @@ func ParseRobotLifetime(text string) (time.Duration, error) {
 		return 0, nil
 	}
 
-	lifetime, err := units.ParsePositiveDuration(text)
+	lifetime, err := units.ParseLifetime(text)
+	if errors.Is(err, units.ErrDuration) || (err == nil && lifetime == 0) {
+		return 0, fmt.Errorf("robot lifetime %q: %w, or unlimited", text, units.ErrDuration)
+	}
 	if err != nil {
-		return 0, fmt.Errorf("robot lifetime %w, or unlimited", err)
+		return 0, fmt.Errorf("robot lifetime %q: %w", text, err)
 	}
 	return lifetime, nil
 }
@@ -84,7 +87,7 @@ func FormatRobotLifetime(lifetime time.Duration) string {
 	if lifetime == 0 {
 		return ""
 	}
-	return units.FormatDuration(lifetime)
+	return units.FormatLifetime(lifetime)
 }
 
 // CheckRobotExpiry returns an error unless a namespace's robot may get an expiry. The zero time means never.

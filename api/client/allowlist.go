@@ -56,7 +56,10 @@ func (e AllowlistEntry) Check(now time.Time) (expires time.Time, err error) {
 	}
 
 	expires, err = units.ParseExpiry(e.Expires, now)
-	if err != nil || expires.IsZero() {
+	if err != nil && !errors.Is(err, units.ErrMoment) {
+		return time.Time{}, model.Blamef("expires", fmt.Errorf("expires %.40q: %w", e.Expires, err), "%v", err)
+	}
+	if expires.IsZero() {
 		return time.Time{}, model.Blame("expires", errors.New("say when the entry expires, such as 90d or 2027-03-01"))
 	}
 	return expires.Truncate(time.Second), nil

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -290,10 +291,16 @@ func (r InviteRequest) Lifetime() (time.Duration, error) {
 		return 0, nil
 	}
 
+	const limit = 30 * units.Day
+
 	now := time.Now()
-	expires, err := units.ParseExpiry(r.TTL, now)
+	expires, err := units.ParseShortExpiry(r.TTL, now, limit)
+	if err != nil && !errors.Is(err, units.ErrMoment) {
+		return 0, fmt.Errorf("ttl %q: %w", r.TTL, err)
+	}
+
 	lifetime := expires.Sub(now)
-	if err != nil || lifetime <= 0 || lifetime > 30*units.Day {
+	if err != nil || lifetime <= 0 || lifetime > limit {
 		return 0, fmt.Errorf("ttl %q: want a duration such as 30m or 7d, at most 30d", r.TTL)
 	}
 	return lifetime, nil

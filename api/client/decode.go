@@ -207,7 +207,7 @@ func decodeSize(text string, target reflect.Value) error {
 // decodeTime stores a time, which may be given as a date, or as a duration that counts back from now.
 func decodeTime(text string, target reflect.Value) error {
 	// Clients in Go send the zero time for "none", which ParseSince would refuse.
-	t, err := time.Parse(time.RFC3339, text)
+	t, err := units.ParseTime(text)
 	if err != nil {
 		t, err = units.ParseSince(text, time.Now())
 	}

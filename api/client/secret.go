@@ -18,19 +18,16 @@ type RotateSecretRequest struct {
 	Grace string `json:"grace,omitempty" api:"nonempty"`
 }
 
-// GracePeriod returns Grace as a duration, or DefaultGrace if Grace is empty. It returns an error that wraps
-// units.ErrDuration if Grace is anything other than "0", "0s" or a positive duration.
+// GracePeriod returns Grace as a duration, or DefaultGrace if Grace is empty. Its error wraps that of
+// units.ParseLifetime.
 func (r RotateSecretRequest) GracePeriod() (time.Duration, error) {
-	switch r.Grace {
-	case "":
+	if r.Grace == "" {
 		return DefaultGrace, nil
-	case "0", "0s":
-		return 0, nil
 	}
 
-	grace, err := units.ParsePositiveDuration(r.Grace)
+	grace, err := units.ParseLifetime(r.Grace)
 	if err != nil {
-		return 0, fmt.Errorf("grace %w, or 0 to drop the old secret as soon as possible", err)
+		return 0, fmt.Errorf("grace %q: %w, or 0 to drop the old secret as soon as possible", r.Grace, err)
 	}
 	return grace, nil
 }

@@ -19,6 +19,7 @@ import (
 	"pier/internal/model"
 	"pier/internal/oci"
 	"pier/internal/pattern"
+	"pier/internal/units"
 )
 
 const (
@@ -48,38 +49,30 @@ func activityRequest(r *http.Request, limit int) (client.AuditRequest, error) {
 		Limit:      limit,
 	}
 
-	// Both dates are in UTC, and are included. Since itself is exclusive.
-	var sinceErr, untilErr error
-	req.Since, sinceErr = parseDate(query.Get("since"), -time.Nanosecond)
-	req.Before, untilErr = parseDate(query.Get("until"), 24*time.Hour)
-	errDate := apierr.New(http.StatusBadRequest, apierr.Invalid,
-		`the "since" and "until" parameters must be dates such as 2026-12-18`)
-	if sinceErr != nil {
-		return req, model.Blamef("since", errDate, "want a date such as 2026-12-18")
-	}
-	if untilErr != nil {
-		return req, model.Blamef("until", errDate, "want a date such as 2026-12-18")
-	}
-
-	if text := query.Get("before"); text != "" {
-		before, err := time.Parse(time.RFC3339Nano, text)
-		if err != nil {
-			return req, apierr.New(http.StatusBadRequest, apierr.Invalid,
-				`the "before" parameter must be a time such as 2026-12-18T17:40:00Z`)
+	// Both dates are in UTC, and are included. The request's Since and Before are exclusive.
+	for _, name := range []string{"since", "until", "before"} {
+		text := query.Get(name)
+		if text == "" {
+			continue
 		}
-		req.Before = before
+
+		period, err := units.ParsePeriod(text, time.UTC)
+		if err != nil {
+			refusal := apierr.New(http.StatusBadRequest, apierr.Invalid, "%s %.40q: %v", name, text, err)
+			return req, model.Blamef(name, refusal, "want a date such as 2026-12-18")
+		}
+
+		switch name {
+		case "since":
+			req.Since = period.First.Add(-time.Nanosecond)
+		case "until":
+			req.Before = period.Last.Add(time.Nanosecond)
+		case "before":
+			req.Before = period.First
+		}
 	}
+
 	return req, nil
-}
-
-// parseDate returns the start of a day in UTC plus an offset, or the zero time if text is empty.
-func parseDate(text string, offset time.Duration) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-
-	date, err := time.Parse(time.DateOnly, text)
-	return date.Add(offset), err
 }
 
 // activity shows one page of events from the audit log, newest first.

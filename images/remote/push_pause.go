@@ -2,7 +2,6 @@ package remote
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"sync"
 	"time"
@@ -60,7 +59,7 @@ func (p *pause) wait(ctx context.Context) error {
 		if remaining > longestWait {
 			cause.WholeRegistry = true
 			cause.RetryAfter = remaining
-			cause.Reason += fmt.Sprintf(", and asks for a pause until %s UTC", until.UTC().Format(time.TimeOnly))
+			cause.Reason += ", and asks for a pause until " + until.UTC().Format(time.RFC3339)
 			return &cause
 		}
 

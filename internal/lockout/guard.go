@@ -51,7 +51,7 @@ func (e *RefusedError) Error() string { return fmt.Sprintf("%v; %s", e.Err, e.Ex
 // Explain tells an administrator why the next logins fail too.
 func (e *RefusedError) Explain() string {
 	return "so as not to lock the account, this node won't send that password again before " +
-		e.Until.UTC().Format(time.TimeOnly) + " UTC"
+		e.Until.UTC().Format(time.RFC3339)
 }
 
 func (e *RefusedError) Unwrap() error { return e.Err }

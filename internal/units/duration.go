@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -24,6 +25,8 @@ var daysPerUnit = map[string]int{"d": 1, "w": 7, "y": 365}
 // ParseDuration accepts what time.ParseDuration accepts, and also a whole number of days, weeks or years, such as 90d,
 // 4w or 1y. It returns ErrDuration for any other text.
 func ParseDuration(text string) (time.Duration, error) {
+	text = strings.TrimSpace(text)
+
 	unitStart := max(len(text)-1, 0)
 	if days, ok := daysPerUnit[text[unitStart:]]; ok {
 		count, err := strconv.Atoi(text[:unitStart])

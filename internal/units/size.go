@@ -1,5 +1,5 @@
 // Package units parses and formats the sizes, durations and dates that users type, so that flags, configuration files,
-// web forms and the admin API all accept the same notation. Start with ParseSize and ParseDuration.
+// web forms and the admin API all accept the same notation. Start with ParseSize, ParseDuration and ParsePeriod.
 package units
 
 import (

@@ -3,6 +3,7 @@ package accounts
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,7 +12,6 @@ import (
 	"pier/fsm"
 	"pier/images"
 	"pier/internal/model"
-	"pier/internal/units"
 )
 
 // SetOwnerLimits changes what the owners of namespaces may do, and returns the new limits.
@@ -47,7 +47,7 @@ func changeOwnerLimits(limits *images.OwnerLimits, in client.OwnerLimitsChange) 
 	if in.RobotLifetime != "" {
 		lifetime, err := images.ParseRobotLifetime(in.RobotLifetime)
 		if err != nil {
-			return model.Blamef("robot-lifetime", err, "%v", units.ErrDuration)
+			return model.Blamef("robot-lifetime", err, "%v", errors.Unwrap(err))
 		}
 		limits.RobotLifetime = lifetime
 	}

@@ -298,7 +298,7 @@ func RemovePrincipal(ctx context.Context, s Session, in client.RemovalRequest) e
 func parseExpiry(ttl string, now time.Time) (time.Time, error) {
 	expires, err := units.ParseExpiry(ttl, now)
 	if err != nil {
-		return time.Time{}, model.Blamef("ttl", fmt.Errorf("expires %.40q: %w", ttl, err), "%v", units.ErrDuration)
+		return time.Time{}, model.Blamef("ttl", fmt.Errorf("expires %.40q: %w", ttl, err), "%v", err)
 	}
 	return expires, nil
 }

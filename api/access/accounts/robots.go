@@ -186,10 +186,9 @@ func parseRobotGrants(in client.RobotRequest, upstreams mirror.Upstreams) ([]fsm
 
 // RotateRobot gives a robot a new secret. Its previous secrets stay valid for at most the requested grace period.
 func (a *Accounts) RotateRobot(ctx context.Context, s Session, in client.RotateRequest) (client.RobotSecret, error) {
-	grace, err := units.ParseDuration(cmp.Or(in.Grace, "0"))
-	if err != nil || grace < 0 {
-		return client.RobotSecret{}, invalid(model.Blamef("ttl",
-			fmt.Errorf("grace %.40q: %w", in.Grace, units.ErrDuration), "%v", units.ErrDuration))
+	grace, err := units.ParseLifetime(cmp.Or(in.Grace, "0"))
+	if err != nil {
+		return client.RobotSecret{}, invalid(model.Blamef("ttl", fmt.Errorf("grace %.40q: %w", in.Grace, err), "%v", err))
 	}
 
 	plaintext, secret := auth.NewSecret()

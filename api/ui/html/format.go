@@ -33,7 +33,7 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		// These functions format values the same way in every language.
 		"number":        number,
 		"bytes":         func(n int64) string { return units.FormatSize(n) },
-		"stamp":         func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") },
+		"stamp":         func(t time.Time) string { return units.FormatTime(t.UTC()) },
 		"short":         Short,
 		"architectures": architectures,
 		"sentence":      capitalize,

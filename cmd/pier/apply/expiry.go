@@ -48,9 +48,9 @@ func (r *Robot) resolveExpiry(old *Robot) error {
 		return nil
 	}
 
-	expires, err := units.ParseTime(r.Expires)
+	expires, err := units.ParseEnd(r.Expires)
 	if err != nil {
-		return fmt.Errorf("expires: %w, or never", err)
+		return fmt.Errorf("expires: %w, or write never", err)
 	}
 
 	r.Expires = formatExpiry(expires)

@@ -2,6 +2,7 @@ package apply
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"strings"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"pier/api/client"
 	"pier/images"
 	"pier/internal/egress"
+	"pier/internal/units"
 )
 
 // limits plans the change to the limits for owners. They can only be updated, not added or pruned.
@@ -86,6 +88,15 @@ func (p *planner) checkExpiry(expiry string) error {
 		return err
 	}
 
-	expires, _ := time.Parse(time.RFC3339, expiry) // The empty text yields the zero time, which means never.
+	expires, _ := units.ParseTime(expiry) // The empty text yields the zero time, which means never.
 	return images.OwnerLimits{RobotLifetime: lifetime}.CheckRobotExpiry(expires, time.Now())
+}
+
+// readLimits returns the limits for owners, with the lifetime in the form that a file must have.
+func readLimits(ctx context.Context, c *client.Client) (client.OwnerLimits, error) {
+	limits, err := client.GetOwnerLimits.Do(ctx, c, client.None{})
+	if lifetime, err := units.ParseDuration(limits.RobotLifetime); err == nil {
+		limits.RobotLifetime = images.FormatRobotLifetime(lifetime)
+	}
+	return limits, err
 }

@@ -14,11 +14,11 @@ import (
 	"pier/internal/units"
 )
 
-// TimeLayout is the layout in which commands display a time.
-const TimeLayout = "2006-01-02 15:04 MST"
-
 // FormatTime formats t in the local time zone, to the minute.
-func FormatTime(t time.Time) string { return t.Local().Format(TimeLayout) }
+func FormatTime(t time.Time) string { return units.FormatTime(t.Local()) }
+
+// FormatTimeWithSeconds is like FormatTime, to the second.
+func FormatTimeWithSeconds(t time.Time) string { return units.FormatTimeWithSeconds(t.Local()) }
 
 // FormatDay formats the date of t in the local time zone.
 func FormatDay(t time.Time) string { return t.Local().Format(time.DateOnly) }

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"sync"
 	"text/tabwriter"
+	"time"
 
 	"github.com/spf13/cobra"
 )
@@ -100,6 +101,14 @@ func (o *Output) printJSON(v any) error {
 	enc := json.NewEncoder(o.Cmd.OutOrStdout())
 	enc.SetIndent("", "  ")
 	return enc.Encode(v)
+}
+
+// NoteExpiry says when new credentials expire, unless they never do or the output is JSON. It writes to standard error,
+// because scripts read the secret from standard output.
+func (o *Output) NoteExpiry(name string, expires time.Time) {
+	if !expires.IsZero() && o.Format != "json" {
+		fmt.Fprintln(o.Cmd.ErrOrStderr(), name, "expires on", FormatTime(expires))
+	}
 }
 
 // FitsTerminal reports whether tables are limited to the width of a terminal.

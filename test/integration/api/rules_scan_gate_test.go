@@ -175,7 +175,7 @@ func TestGateHonorsOnlyTrustedDismissals(t *testing.T) {
 		g.Must(client.AddAllowlistEntry.Run(t.Context(), g.lead.api, allowFlaw("prod/**", "1d")))
 		g.wantRelease(img, flawID)
 
-		g.Must(client.AddAllowlistEntry.Run(t.Context(), g.operator, allowFlaw("prod/app", "1m")))
+		g.Must(client.AddAllowlistEntry.Run(t.Context(), g.operator, allowFlaw("prod/app", "60s")))
 		g.wantRelease(img, "")
 		time.Sleep(time.Minute)
 		g.wantRelease(img, flawID)

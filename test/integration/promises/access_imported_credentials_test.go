@@ -21,7 +21,7 @@ func TestRobotKeepsImportedCredentials(t *testing.T) {
 		credentials := ociclient.Basic(login, importedSecret)
 
 		request := robotWith("team-ci", "pull:team/**")
-		request.Namespace, request.TTL = "team", "2m"
+		request.Namespace, request.TTL = "team", "120s"
 		request.Login, request.Secret = new(login), new(importedSecret)
 		wantCall(g, 403, owner, client.AddRobot, request)
 		wantCall(g, 200, g.root, client.AddRobot, request)
@@ -38,7 +38,7 @@ func TestRobotKeepsImportedCredentials(t *testing.T) {
 			wantCall(g, 400, g.root, client.ChangePrincipal, invalid)
 		}
 
-		rotated := wantCall(g, 200, owner, client.RotateRobot, client.RotateRequest{Name: "team-ci", Grace: "1m"})
+		rotated := wantCall(g, 200, owner, client.RotateRobot, client.RotateRequest{Name: "team-ci", Grace: "60s"})
 		g.wantTags(200, "Authorization", credentials)
 		time.Sleep(time.Minute)
 		g.wantTags(401, "Authorization", credentials)

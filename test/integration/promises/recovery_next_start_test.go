@@ -110,7 +110,7 @@ func TestDoctorTellsAChangedSecretFromARotation(t *testing.T) {
 		wantStartProblem(c, "differs")
 
 		// This is the remedy for a secret without a copy.
-		_, err := client.RotateSecret.Do(t.Context(), x.Control(), client.RotateSecretRequest{Grace: "1m"})
+		_, err := client.RotateSecret.Do(t.Context(), x.Control(), client.RotateSecretRequest{Grace: "60s"})
 		c.Must(err)
 		wantStartProblem(c, "")
 		waitRotation(c, "keep", 2)

@@ -35,8 +35,6 @@ func refuseShowAsJSON(list *cobra.Command, _ []string) error {
 const (
 	// defaultAuditLines is the default of --limit.
 	defaultAuditLines = 100
-	// shortTime is the layout of times in the tables of the audit log and of events, which need space for text.
-	shortTime = "Jan _2 15:04"
 	// followPause is how long `pier audit ls --follow` waits before it polls for new lines.
 	followPause = time.Second
 	// followLimit is the maximum number of lines that one poll fetches from each node.

@@ -160,7 +160,7 @@ func (o *eventsOptions) handlePage(events []client.Event) error {
 			cli.Header(w, "EVENT\tTIME\tBY\tACTION\tIMAGE\tDETAILS", "BY", "DETAILS")
 			for _, e := range events {
 				verb, details := describeEvent(e)
-				cli.Row(w, e.Sequence, e.Time.Local().Format(shortTime), cli.UserName(e.By), verb, details[0],
+				cli.Row(w, e.Sequence, cli.FormatTime(e.Time), cli.UserName(e.By), verb, details[0],
 					strings.Join(details[1:], "  "))
 			}
 		})
@@ -336,6 +336,6 @@ func describeFindings(findings client.NewFindings) string {
 // eventLine formats an event as one line of text.
 func eventLine(e client.Event) string {
 	verb, details := describeEvent(e)
-	return fmt.Sprintf("%d  %s  %-9s  %-8s  %s", e.Sequence, e.Time.Local().Format(time.DateTime),
+	return fmt.Sprintf("%d  %s  %-9s  %-8s  %s", e.Sequence, cli.FormatTimeWithSeconds(e.Time),
 		cli.UserName(e.By), verb, strings.TrimSpace(strings.Join(details, "  ")))
 }

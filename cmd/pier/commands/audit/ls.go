@@ -196,7 +196,7 @@ func printAuditLines(s *cli.Session, lines []client.AuditLine, follow bool) erro
 		return s.Print(lines, func(w io.Writer) {
 			cli.Header(w, "TIME\tNODE\tADDRESS\tSTATUS\tEVENT", "STATUS", "ADDRESS", "NODE")
 			for _, line := range lines {
-				cli.Row(w, line.Time.Local().Format(shortTime), line.Node, clientAddress(line),
+				cli.Row(w, cli.FormatTime(line.Time), line.Node, clientAddress(line),
 					cli.State(fmt.Sprint(line.Status)), html.EventOf(line).Text())
 			}
 		})
@@ -223,7 +223,7 @@ func printAuditLine(s *cli.Session, line client.AuditLine) error {
 		user = line.Kind
 	}
 
-	text := fmt.Sprintf("%s  %-8s %-12s %-15s %3d  %s", line.Time.Local().Format(time.DateTime),
+	text := fmt.Sprintf("%s  %-8s %-12s %-15s %3d  %s", cli.FormatTimeWithSeconds(line.Time),
 		cmp.Or(line.Node, "-"), user, clientAddress(line), line.Status, html.EventOf(line).Text())
 	if s.Format == "wide" {
 		text += "  " + describeRequest(line)

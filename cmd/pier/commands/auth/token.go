@@ -82,10 +82,15 @@ func newAddToken(s *cli.Session) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			request.Name = args[0]
-			_, err := s.CallAndPrint(client.AddToken, request, func(w io.Writer, token client.PersonalToken) {
+			token, err := s.CallAndPrint(client.AddToken, request, func(w io.Writer, token client.PersonalToken) {
 				fmt.Fprintln(w, token.Secret)
 			})
-			return err
+			if err != nil {
+				return err
+			}
+
+			s.NoteExpiry(token.Name, token.Expires)
+			return nil
 		},
 	}
 

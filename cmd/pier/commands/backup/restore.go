@@ -142,7 +142,10 @@ func (o *restoreOptions) parseAt() (time.Time, error) {
 		return time.Time{}, nil
 	}
 
-	at, err := units.ParseSince(o.at, time.Now())
+	at, err := units.ParseAsOf(o.at, time.Now())
+	if errors.Is(err, units.ErrZone) {
+		return time.Time{}, cli.UsageError("--at %s: %w", o.at, err)
+	}
 	if err != nil {
 		return time.Time{}, cli.UsageError("--at %s: want a time as `pier backup ls` prints it, a date, or an age", o.at)
 	}

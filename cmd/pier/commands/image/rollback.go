@@ -11,6 +11,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/units"
 )
 
 func newRollback(s *cli.Session) *cobra.Command {
@@ -134,8 +135,11 @@ func rollbackTarget(s *cli.Session, img cli.Image, to string) (client.Move, erro
 // was removed.
 func chooseMove(moves []client.Move, to string) (client.Move, error) {
 	i := findMove(moves, to)
+	_, timeErr := units.ParsePeriod(to, time.Local)
 
 	switch {
+	case i < 0 && errors.Is(timeErr, units.ErrZone):
+		return client.Move{}, cli.UsageError("--to %q is ambiguous: %w", to, timeErr)
 	case i < 0 && to == "":
 		return client.Move{}, errors.New("the tag is at the oldest image of its history; " +
 			"`pier image history` lists its images, and --to chooses one")
@@ -164,29 +168,9 @@ func findMove(moves []client.Move, to string) int {
 		return byTag
 	}
 
-	if at, isTime := parseMoment(to); isTime {
-		return slices.IndexFunc(moves, func(m client.Move) bool { return m.Digest != "" && !m.Time.After(at) })
+	if period, err := units.ParsePeriod(to, time.Local); err == nil {
+		return slices.IndexFunc(moves, func(m client.Move) bool { return m.Digest != "" && !m.Time.After(period.Last) })
 	}
 
 	return slices.IndexFunc(moves, func(m client.Move) bool { return m.Digest != "" && cli.HasDigest(m.Digest, to) })
-}
-
-// parseMoment parses a local date, with or without hours and minutes, and returns the end of that minute or day. It
-// also accepts an exact RFC 3339 time, as the JSON output prints it.
-func parseMoment(text string) (time.Time, bool) {
-	for _, layout := range []string{"2006-01-02 15:04", cli.TimeLayout} {
-		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
-			return t.Add(time.Minute), true
-		}
-	}
-
-	if t, err := time.Parse(time.RFC3339, text); err == nil {
-		return t, true
-	}
-
-	if t, err := time.ParseInLocation(time.DateOnly, text, time.Local); err == nil {
-		return t.AddDate(0, 0, 1), true
-	}
-
-	return time.Time{}, false
 }

@@ -68,6 +68,11 @@ func addRobot(s *cli.Session, request client.RobotRequest, grants []string) erro
 		}
 	}
 
-	_, err = s.CallAndPrint(client.AddRobot, request, show)
-	return err
+	added, err := s.CallAndPrint(client.AddRobot, request, show)
+	if err != nil {
+		return err
+	}
+
+	s.NoteExpiry(added.Name, added.Expires)
+	return nil
 }

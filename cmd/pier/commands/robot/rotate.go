@@ -42,7 +42,7 @@ func robotRotation(s *cli.Session, args []string) (cli.Effect, error) {
 	}
 
 	if grace := s.Cmd.Flag("grace").Value.String(); grace != "" {
-		period, err := units.ParseDuration(grace)
+		period, err := units.ParseLifetime(grace)
 		if err != nil {
 			return cli.Effect{}, cli.UsageError("--grace: %v", err)
 		}
