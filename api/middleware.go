@@ -222,7 +222,7 @@ func refusalAttrs(info *request.Info, r *http.Request) slog.Attr {
 	case status == http.StatusBadRequest && r.Method != http.MethodGet && !isRegistryPath(r.URL.Path):
 		reason = "the input is invalid; only the client is told why, because settings can contain secrets"
 	}
-	reason = apierr.Printable(reason[:min(len(reason), maxReason)])
+	reason = apierr.Excerpt(reason, maxReason)
 
 	if isFailedLogin := info.Claimed != "" && info.Claimed != info.Caller.Name; isFailedLogin {
 		return slog.Group("", "account", info.Claimed, "reason", reason)

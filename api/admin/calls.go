@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"pier/api/access/accounts"
 	"pier/api/access/httpguard"
@@ -18,6 +19,7 @@ import (
 	"pier/cluster"
 	"pier/fsm"
 	"pier/images/propose"
+	"pier/internal/display"
 	"pier/internal/jsonlimit"
 	"pier/internal/limits"
 	"pier/internal/model"
@@ -240,10 +242,20 @@ func setAuditTarget(s *httpguard.Session, target string) (err error) {
 }
 
 func auditTarget(description string) (string, error) {
-	target := apierr.Printable(redact.SecretsInList(description))
-	if len(target) > maxTarget {
-		return target[:maxTarget] + "…", errTargetTooLarge
+	target := display.Line(redact.SecretsInList(description))
+
+	// The limit applies to the line of JSON, in which quotes and backslashes take two bytes.
+	size := 0
+	for i, r := range target {
+		size += utf8.RuneLen(r)
+		if r == '"' || r == '\\' {
+			size++
+		}
+		if size > maxTarget {
+			return target[:i] + "…", errTargetTooLarge
+		}
 	}
+
 	return target, nil
 }
 

@@ -175,7 +175,7 @@ func describeError(err error) string {
 	}
 
 	text = strings.ReplaceAll(text, "\n", "; ")
-	return apierr.Printable(text[:min(len(text), maxErrorLength)])
+	return apierr.Excerpt(text, maxErrorLength)
 }
 
 // affectsSeveralImages reports whether no single image contains all the subjects.

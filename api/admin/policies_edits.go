@@ -112,8 +112,8 @@ func (ps policies) makeEdits(ctx context.Context, s *httpguard.Session, in clien
 		if request.Remove {
 			part.path = client.RemovePolicy.Path
 			part.target = describeRemoved(change)
-		} else if len(part.target) > maxTarget {
-			return client.None{}, errTargetTooLarge
+		} else if _, err := auditTarget(part.target); err != nil {
+			return client.None{}, err
 		}
 
 		edits = append(edits, change.Edit)

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strconv"
 	"time"
+
+	"pier/internal/display"
 )
 
 // These are the error codes of the OCI distribution spec, and a few that Pier adds. Scripts depend on them, so none may
@@ -142,12 +144,18 @@ func (e *Error) Write(w http.ResponseWriter) {
 	_, _ = w.Write(body)
 }
 
-// OneLine truncates untrusted text to 200 bytes and sanitizes it with Printable. The result is safe to use in a log
-// line or a quoted header value.
-func OneLine(s string) string { return Printable(s[:min(len(s), 200)]) }
+// OneLine makes untrusted text safe for a log line or a message, and truncates it to 200 bytes.
+func OneLine(s string) string { return Excerpt(s, 200) }
 
-// Printable sanitizes untrusted text. It replaces double quotes with single quotes, and replaces backslashes and all
-// bytes that aren't printable ASCII with spaces.
+// Excerpt is like OneLine, with another limit in bytes.
+func Excerpt(s string, limit int) string {
+	// The first cut bounds the work. The second is for invalid bytes, whose replacements are longer.
+	return display.Truncate(display.Line(display.Truncate(s, limit)), limit)
+}
+
+// Printable makes untrusted text safe for a quoted header value, and is only for that use, because it destroys other
+// scripts. It replaces double quotes with single quotes, and backslashes and all bytes that aren't printable ASCII with
+// spaces.
 func Printable(s string) string {
 	out := []byte(s)
 	for i, c := range out {

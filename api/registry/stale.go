@@ -31,7 +31,8 @@ func waitOrWarn(w http.ResponseWriter, r *http.Request, rt route, s *httpguard.S
 
 // warnStale adds a Warning header that tells the client why the response may be outdated.
 func warnStale(w http.ResponseWriter, reason error) {
-	w.Header().Set("Warning", `299 - "`+model.StaleWarning+apierr.OneLine(reason.Error())+`"`)
+	text := apierr.Printable(apierr.OneLine(reason.Error()))
+	w.Header().Set("Warning", `299 - "`+model.StaleWarning+text+`"`)
 }
 
 // orStale returns err, unless it is a "not found" error from a state that may be outdated. The content might exist

@@ -3,7 +3,6 @@ package registry
 import (
 	"context"
 	"net/http"
-	"strings"
 
 	"pier/api/access/httpguard"
 	"pier/api/apierr"
@@ -69,7 +68,7 @@ func (h *base) explainUnknown(rt route, err error) error {
 
 // warnUnconfirmed adds a Warning header to a cached response that the upstream registry hasn't confirmed as current.
 func warnUnconfirmed(w http.ResponseWriter, reason string) {
-	reason = strings.NewReplacer(`"`, "'", `\`, "/").Replace(apierr.OneLine(reason))
+	reason = apierr.Printable(apierr.OneLine(reason))
 	w.Header().Set("Warning", `299 - "served from the pull-through cache: `+reason+`"`)
 }
 

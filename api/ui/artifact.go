@@ -27,6 +27,10 @@ import (
 // filePath is the prefix of download URLs, which have the form /-/file/REPOSITORY@MANIFEST_DIGEST?layer=INDEX.
 const filePath = "/-/file/"
 
+// maxFileName limits the name of an artifact's file, in bytes. It has space for 255 characters of any script, which is
+// the most that common file systems allow.
+const maxFileName = 1024
+
 // artifact shows the contents of those files of an artifact that Pier can read, such as scan reports and SBOMs. The
 // argument from is the index of the first finding or package to show.
 func (im imageViews) artifact(
@@ -58,7 +62,7 @@ func (im imageViews) files(ctx context.Context, repo oci.Repo, artifact inspect.
 				return files, true
 			}
 
-			name := apierr.OneLine(inspect.FilePath(layer))
+			name := apierr.Excerpt(inspect.FilePath(layer), maxFileName)
 			if name == "" {
 				name = im.fileName(ctx, repo, part.Layers, i)
 			}
@@ -80,13 +84,13 @@ func (im imageViews) files(ctx context.Context, repo oci.Repo, artifact inspect.
 func (im imageViews) fileName(ctx context.Context, repo oci.Repo, layers []oci.Descriptor, index int) string {
 	layer := layers[index]
 	if name := inspect.FileName(layer); name != "" {
-		return apierr.OneLine(name)
+		return apierr.Excerpt(name, maxFileName)
 	}
 
 	// A chart has only one archive. A manifest that lists many must not make the page unpack them all.
 	if isChartArchive(layer) && !slices.ContainsFunc(layers[:index], isChartArchive) {
 		if name := im.chartFileName(ctx, repo, layer); name != "" {
-			return apierr.OneLine(name)
+			return apierr.Excerpt(name, maxFileName)
 		}
 	}
 

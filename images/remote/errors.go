@@ -9,12 +9,12 @@ import (
 	"regexp"
 	"strings"
 	"time"
-	"unicode"
 
 	"oras.land/oras-go/v2/errdef"
 	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"pier/internal/display"
 	"pier/internal/model"
 )
 
@@ -144,12 +144,5 @@ func Describe(err error) string {
 }
 
 func printable(text string) string {
-	return fmt.Sprintf("%.300s", strings.Map(blankUnprintable, text))
-}
-
-func blankUnprintable(r rune) rune {
-	if !unicode.IsPrint(r) {
-		return ' '
-	}
-	return r
+	return fmt.Sprintf("%.300s", display.Line(text))
 }

@@ -18,9 +18,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"pier/fsm"
+	"pier/internal/display"
 	"pier/internal/egress"
 )
 
@@ -189,10 +189,8 @@ func (r *receiver) excerpt(text string) string {
 		text = strings.ReplaceAll(text, secret, "…")
 	}
 
-	isBlank := func(c rune) bool { return c == ' ' || !unicode.IsPrint(c) }
-	text = strings.Join(strings.FieldsFunc(text, isBlank), " ")
-
-	return strings.ToValidUTF8(text[:min(len(text), maxExcerpt)], "")
+	text = strings.Join(strings.Fields(display.Line(text)), " ")
+	return display.Truncate(text, maxExcerpt)
 }
 
 // secrets returns the strings to redact: the webhook's secret, its header values, and the password, path and query of

@@ -126,7 +126,7 @@ func slug(heading string) string {
 		switch {
 		case r == ' ' || r == '-':
 			return '-'
-		case r == '_' || unicode.IsLetter(r) || unicode.IsDigit(r):
+		case r == '_' || unicode.IsLetter(r) || unicode.IsMark(r) || unicode.IsDigit(r):
 			return unicode.ToLower(r)
 		default:
 			return -1

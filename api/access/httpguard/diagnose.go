@@ -14,6 +14,7 @@ import (
 	"pier/api/apierr"
 	"pier/api/client"
 	"pier/fsm"
+	"pier/internal/display"
 	"pier/internal/outcome"
 )
 
@@ -100,7 +101,7 @@ func describeDirectory(name string, err error) client.Finding {
 		return client.Fine(check, "all its servers accept the bind user")
 	case errors.Is(err, auth.ErrNoAnswer):
 		return client.Problem(check,
-			client.Textf("the users of the provider %s can't log in: %s", name, apierr.Printable(err.Error())),
+			client.Textf("the users of the provider %s can't log in: %s", name, display.Line(err.Error())),
 			client.Textf("check its servers and its bind user; `pier access provider test %s` shows the steps", name))
 	}
 

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+
+	"pier/internal/display"
 )
 
 // These are size limits in bytes.
@@ -49,7 +51,7 @@ type UnreachableError struct {
 
 func (e *UnreachableError) Error() string {
 	text := e.Err.Error()
-	return fmt.Sprintf("no usable answer from the issuer %s: %s", e.Issuer, text[:min(len(text), 300)])
+	return fmt.Sprintf("no usable answer from the issuer %s: %s", e.Issuer, display.Truncate(text, 300))
 }
 
 func (e *UnreachableError) Unwrap() error { return e.Err }

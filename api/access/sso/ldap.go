@@ -18,6 +18,7 @@ import (
 
 	"pier/api/access/auth"
 	"pier/api/client"
+	"pier/internal/display"
 	"pier/internal/lockout"
 )
 
@@ -59,7 +60,7 @@ type unavailableError struct{ err error }
 
 func (e *unavailableError) Error() string {
 	text := e.err.Error()
-	return text[:min(len(text), 500)]
+	return display.Truncate(text, 500)
 }
 
 // Unwrap makes the error match both auth.ErrNoAnswer and the underlying cause.

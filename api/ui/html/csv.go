@@ -25,8 +25,9 @@ func (table CSV) encode() (Page, error) {
 		}
 	}
 
-	var body bytes.Buffer
-	if err := csv.NewWriter(&body).WriteAll(table.Rows); err != nil {
+	// Without a byte order mark, Excel reads the file in a local code page instead of UTF-8.
+	body := bytes.NewBufferString("\ufeff")
+	if err := csv.NewWriter(body).WriteAll(table.Rows); err != nil {
 		return Page{}, err
 	}
 	return Page{Body: body.Bytes(), mediaType: "text/csv; charset=utf-8", attachment: table.Name}, nil

@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"pier/api/client"
+	"pier/internal/display"
 	"pier/internal/textfile"
 	"pier/internal/units"
 	"pier/internal/yamldoc"
@@ -357,8 +358,9 @@ func encode(v reflect.Value) *yaml.Node {
 
 	case reflect.String:
 		// The YAML library can't write every multi-line string correctly as a block scalar, so only PEM gets that style.
+		// Only double quotes allow the escapes in which the command prints unsafe characters.
 		n.SetString(v.String())
-		if strings.Contains(n.Value, "\n") && !pemText.MatchString(n.Value) {
+		if strings.ContainsFunc(n.Value, display.IsUnsafe) && !pemText.MatchString(n.Value) {
 			n.Style = yaml.DoubleQuotedStyle
 		}
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"unicode"
 
 	"github.com/spf13/cobra"
 )
@@ -35,7 +36,7 @@ func printNames(w io.Writer, names []string) error {
 	seen := map[string]bool{}
 
 	for _, name := range names {
-		if name != CleanLine(name) || strings.Contains(name, " ") {
+		if name != CleanLine(name) || strings.ContainsFunc(name, unicode.IsSpace) {
 			return fmt.Errorf("the name %q contains spaces or control characters; use -o json instead of -q", name)
 		}
 		if !seen[name] {

@@ -6,10 +6,10 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"unicode"
 
 	"pier/images/remote"
 	"pier/images/transfer"
+	"pier/internal/display"
 	"pier/internal/pattern"
 	"pier/internal/shell"
 )
@@ -200,7 +200,7 @@ func (t *translation) exportCredentials(r replicationRule) []string {
 	case r.Destination.Type == "aws-ecr":
 		omit(&t.global, "the access key of the replication rule %q, because Pier uses --credential-helper for ECR", r.Name)
 		return nil
-	case strings.ContainsFunc(user, func(c rune) bool { return !unicode.IsPrint(c) }):
+	case strings.ContainsFunc(user, display.IsUnsafe):
 		omit(&t.global, "the user of the replication rule %q, because its name has control characters", r.Name)
 		return nil
 	}

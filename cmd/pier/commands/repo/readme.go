@@ -21,7 +21,7 @@ func newReadme(s *cli.Session) *cobra.Command {
 				if texts.Readme == "" {
 					s.Warn(args[0] + " has no README; add one with `pier repo set`")
 				}
-				fmt.Fprint(cmd.OutOrStdout(), texts.Readme) // The table writer would replace tabs.
+				fmt.Fprint(cli.ForDocument(cmd.OutOrStdout()), texts.Readme) // The table writer would replace tabs.
 			}
 
 			_, err := s.CallAndPrint(client.GetReadme, client.RepositoryName{Repository: args[0]}, printReadme)
