@@ -5,6 +5,7 @@ import (
 
 	"pier/api/client"
 	"pier/internal/model"
+	"pier/internal/shell"
 )
 
 const (
@@ -95,7 +96,7 @@ func (b Buckets) checkUpstreams() []client.Finding {
 		if upstream.Limit == 0 && !upstream.Offline {
 			findings = append(findings, client.Warning(client.BucketCheck,
 				client.Textf("the cache of the upstream %s can grow without limit in the bucket", upstream.Name),
-				client.Textf("run `pier upstream set %s --limit SIZE`", upstream.Name)))
+				client.Textf("run `pier upstream set %s --limit SIZE`", shell.Quote(string(upstream.Name)))))
 		}
 	}
 	return findings

@@ -8,6 +8,7 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/client"
 	"pier/images"
+	"pier/internal/shell"
 )
 
 // check finds the policies that require a missing signer, and those that have no effect because everyone may push.
@@ -59,7 +60,7 @@ func (u inUse) check() []client.Finding {
 		findings = append(findings, client.Warning(check,
 			client.Textf("%s has not reported its images since %s; newer ones are not protected", list.Name, since),
 			client.Textf("repair the job that runs `pier image in-use set`, or remove the list with `pier image in-use rm %s`",
-				list.Name)))
+				shell.Quote(list.Name))))
 	}
 	return findings
 }

@@ -10,6 +10,7 @@ import (
 	"pier/api/client"
 	"pier/images/mirror"
 	"pier/internal/outcome"
+	"pier/internal/shell"
 )
 
 const (
@@ -59,7 +60,8 @@ func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, activi
 		first := activity.Failing[0]
 		return client.Warning(check,
 			client.Textf("the upstream %s fails for some repositories, such as %s: %s", u.Name, first.Name, first.Reason),
-			client.Textf("only their cached images can be pulled; `pier upstream ls %s` lists them", u.Name))
+			client.Textf("only their cached images can be pulled; `pier upstream ls %s` lists them",
+				shell.Quote(u.Name)))
 	}
 	if failure == "" {
 		return client.Fine(check, "the upstream is reachable from this node")
@@ -67,7 +69,7 @@ func (us upstreams) checkUpstream(ctx context.Context, u mirror.Upstream, activi
 	return client.Warning(check,
 		client.Textf("the upstream %s fails: %s", u.Name, failure),
 		client.Textf("only cached images can be pulled; "+
-			"check the network and the credentials, then run `pier upstream test %s`", u.Name))
+			"check the network and the credentials, then run `pier upstream test %s`", shell.Quote(u.Name)))
 }
 
 // checkHelper tests this node's credential helper for an upstream, if it has one.
@@ -82,7 +84,7 @@ func (us upstreams) checkHelper(ctx context.Context, u mirror.Upstream) []client
 	if u.User != "" {
 		return []client.Finding{client.Warning(check,
 			client.Textf("the credential helper is not used, because the upstream %s has a user", u.Name),
-			client.Textf("remove the helper, or run `pier upstream set %s --user ''`", u.Name))}
+			client.Textf("remove the helper, or run `pier upstream set %s --user ''`", shell.Quote(u.Name)))}
 	}
 
 	if err := helper.Check(ctx); err != nil {
@@ -114,7 +116,7 @@ func checkSyncRun(upstream string, run client.Pass) []client.Finding {
 	if !run.Complete() {
 		findings = append(findings, client.Warning(check,
 			client.Textf("the last sync from the upstream %s is incomplete", upstream),
-			client.Textf("`pier upstream ls %s` shows which images are missing, and why", upstream)))
+			client.Textf("`pier upstream ls %s` shows which images are missing, and why", shell.Quote(upstream))))
 	}
 
 	var unmatched []string
@@ -128,7 +130,7 @@ func checkSyncRun(upstream string, run client.Pass) []client.Finding {
 			client.Textf("in the last sync from the upstream %s, these patterns selected nothing: %s",
 				upstream, strings.Join(unmatched, ", ")),
 			client.Textf("correct or remove them with `pier upstream set %s`, "+
-				"or check that the upstream lists its repositories for this user", upstream)))
+				"or check that the upstream lists its repositories for this user", shell.Quote(upstream))))
 	}
 
 	if len(findings) == 0 {

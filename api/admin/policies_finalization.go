@@ -7,6 +7,7 @@ import (
 	"pier/api/access/httpguard"
 	"pier/api/client"
 	"pier/images"
+	"pier/internal/shell"
 )
 
 func (ps policies) listStricter(
@@ -69,5 +70,5 @@ func stricterUpstream(t images.Tightening) client.Finding {
 		client.Textf("the automatic finalization waits, because %s hasn't shown these cached repositories to everyone: %s",
 			t.Upstream, strings.Join(named, ", ")),
 		client.Textf("allow them with `pier upstream set %s --allow`, or delete them with `pier repo rm`; "+
-			"`pier cluster finalize` lists them all, and can finalize the upgrade anyway", t.Upstream))
+			"`pier cluster finalize` lists them all, and can finalize the upgrade anyway", shell.Quote(string(t.Upstream))))
 }

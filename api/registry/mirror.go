@@ -13,6 +13,7 @@ import (
 	"pier/fsm"
 	"pier/images/mirror"
 	"pier/internal/model"
+	"pier/internal/shell"
 )
 
 // headerNamespace confirms to the client that the response is about the registry named in its "ns" query parameter.
@@ -77,9 +78,10 @@ func (h *Registry) resolveName(w http.ResponseWriter, r *http.Request, rt route)
 
 	unknownHost := ns != "" && !isMirrored && !h.isOwnHost(r, ns)
 	if !ok || unknownHost {
-		return rt, apierr.New(404, apierr.NameUnknown, "this registry does not mirror %s/%s; `pier upstream add %[1]s` "+
+		host := apierr.OneLine(ns)
+		return rt, apierr.New(404, apierr.NameUnknown, "this registry does not mirror %s/%s; `pier upstream add %s` "+
 			"sets that up. If %[1]s is a name of this registry, add it to the hostnames setting",
-			apierr.OneLine(ns), rt.repo)
+			host, rt.repo, shell.Quote(host))
 	}
 
 	isPull := r.Method == http.MethodGet || r.Method == http.MethodHead

@@ -10,6 +10,7 @@ import (
 
 	"pier/blobsync/placement"
 	"pier/internal/model"
+	"pier/internal/shell"
 	"pier/internal/units"
 )
 
@@ -234,7 +235,7 @@ func (s Status) obstacle(n NodeStatus) string {
 	case n.Draining && s.WaitingFor(n.ID) != "":
 		return "is being drained or removed, and counts as stopped"
 	case n.Draining:
-		return "is drained, and counts as stopped until `pier cluster undrain " + n.label() + "`"
+		return "is drained, and counts as stopped until `pier cluster undrain " + shell.Quote(n.label()) + "`"
 	case n.fault() != "":
 		return n.fault()
 	case n.LowOnSpace || n.Displaced > 0 || n.MissingBytes > n.Room:

@@ -17,6 +17,7 @@ import (
 	"pier/images"
 	"pier/internal/model"
 	"pier/internal/s3"
+	"pier/internal/shell"
 )
 
 // examineTime is how long a takeover spends on looking up the images of missing objects.
@@ -159,7 +160,8 @@ func (p *Prefix) checkAbandoned(ctx context.Context) error {
 
 func (p *Prefix) inUse() error {
 	return fmt.Errorf("it belongs to another registry; choose an empty prefix, or restore that registry with "+
-		"`AWS_ENDPOINT_URL=%s pier backup restore %s --identity KEY --data-dir DIR`", p.EndpointURL(), p.Sub(SnapshotsFolder))
+		"`AWS_ENDPOINT_URL=%s pier backup restore %s --identity KEY --data-dir DIR`",
+		shell.Quote(p.EndpointURL().String()), shell.Quote(p.Sub(SnapshotsFolder).String()))
 }
 
 func (p *Prefix) unknownNotices(ctx context.Context) ([]string, error) {

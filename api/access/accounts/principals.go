@@ -15,6 +15,7 @@ import (
 	"pier/images/propose"
 	"pier/internal/model"
 	"pier/internal/pattern"
+	"pier/internal/shell"
 	"pier/internal/spelling"
 	"pier/internal/units"
 )
@@ -101,7 +102,8 @@ func (a *Accounts) errNoPrincipal(name string) error {
 		return fsm.ErrPrincipalUnknown
 	}
 	return refuse(images.NotFound,
-		"no user or robot %.80q; add a provider's user with `pier user add %.80s --provider NAME`", name, name)
+		"no user or robot %.80q; add a provider's user with `pier user add %s --provider NAME`",
+		name, shell.Quote(fmt.Sprintf("%.80s", name)))
 }
 
 // errUnknownAccount returns the error for an unknown user or robot. It suggests a similar name if it can.

@@ -3,6 +3,8 @@ package html
 import (
 	"regexp"
 	"strings"
+
+	"pier/internal/shell"
 )
 
 // chartVersion matches the tags that Helm takes for a version. It writes the + of a version as _ in a tag.
@@ -14,28 +16,29 @@ var chartVersion = regexp.MustCompile(`^v?\d+(\.\d+){0,2}(-[0-9A-Za-z.-]+)?(_[0-
 func commands(host string, tag Tag, reference string) []string {
 	repository := host + "/" + tag.Repository
 	name := repository + reference
+	word := shell.Quote(name) // An IPv6 address has brackets, which need the same quotes in a shell and in YAML.
 
 	switch {
 	case tag.Kind == KindChart:
-		chart := "oci://" + repository + "@" + tag.Digest
+		chart := shell.Quote("oci://" + repository + "@" + tag.Digest)
 		if version, isTag := strings.CutPrefix(reference, ":"); isTag && chartVersion.MatchString(version) {
-			chart = "oci://" + repository + " --version " + strings.ReplaceAll(version, "_", "+")
+			chart = shell.Join("oci://"+repository, "--version", strings.ReplaceAll(version, "_", "+"))
 		}
 		return []string{"helm pull " + chart, "helm install my-release " + chart}
 
 	case tag.Kind == KindFile && tag.ORASPullsAll:
-		return []string{"oras pull " + name, name}
+		return []string{"oras pull " + word, name}
 
 	case tag.Kind == KindFile:
 		return []string{name}
 
 	default:
 		return []string{
-			"docker pull " + name,
-			"podman pull " + name,
-			"nerdctl pull " + name,
-			"ctr images pull " + name,
-			"image: " + name,
+			"docker pull " + word,
+			"podman pull " + word,
+			"nerdctl pull " + word,
+			"ctr images pull " + word,
+			"image: " + word,
 			name,
 		}
 	}

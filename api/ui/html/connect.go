@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"strings"
+
+	"pier/internal/shell"
 )
 
 // Connect is the page that explains how to set up a client, log in and push.
@@ -94,15 +96,8 @@ func (c Connect) Image() string {
 // WindowsFolder returns the name of the registry's folder in certs.d on Windows, where Docker omits the colons.
 func (c Connect) WindowsFolder() string { return strings.ReplaceAll(c.Registry(), ":", "") }
 
-// Word joins parts into one argument of a shell command. The only characters of a valid Host that need quotes are the
-// brackets of an IPv6 address.
-func (Connect) Word(parts ...string) string {
-	word := strings.Join(parts, "")
-	if strings.Contains(word, "[") {
-		return "'" + word + "'"
-	}
-	return word
-}
+// Word joins parts into one argument of a shell command.
+func (Connect) Word(parts ...string) string { return shell.Quote(strings.Join(parts, "")) }
 
 // Unless returns the start of a shell command that runs only if a TOML file doesn't name the registry yet. A client
 // refuses to start if its configuration has the same table twice.

@@ -12,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"pier/internal/markdown"
+	"pier/internal/shell"
 	"pier/internal/units"
 )
 
@@ -54,6 +55,7 @@ func (rd *Renderer) functions(l *locale) template.FuncMap {
 		"commands":   commands,
 		"program":    func(command string) string { return strings.Fields(command)[0] },
 		"pullTag":    pullTag,
+		"quote":      shell.Quote,
 
 		// These functions compute the data for status indicators and diagrams.
 		"percentDone": percentDone,

@@ -17,6 +17,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/datadir"
 	"pier/internal/disk"
+	"pier/internal/shell"
 )
 
 // Logins maps server URLs to the credentials that `pier auth login` has saved. They are stored in a file that only the
@@ -173,7 +174,7 @@ func (s *Session) explainLastLogin(runCommand RunFunc) RunFunc {
 		}
 
 		return fmt.Errorf("%w\nthe command used your login to %s; to use this machine's node without a login, "+
-			"add --data-dir %s", err, s.Server, dir)
+			"add --data-dir %s", err, s.Server, shell.Quote(dir))
 	}
 }
 

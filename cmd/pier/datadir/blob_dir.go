@@ -11,6 +11,7 @@ import (
 
 	"pier/blobsync/store"
 	"pier/internal/disk"
+	"pier/internal/shell"
 )
 
 // A node deletes the blobs that its state doesn't list, so it must never run with a blob directory that belongs to a
@@ -99,8 +100,8 @@ func planBlobDir(dataDir, dir string) (blobDirPlan, error) {
 	movedBack := store.HasBlobs(dataDir) && !store.HasBlobs(previous) && disk.StoreMark.IsIn(previous)
 	if !movedBack {
 		return blobDirPlan{}, fmt.Errorf("this node keeps its blobs in %s; "+
-			"start it with --blob-dir %[1]s, or move all blobs from there to %s; "+
-			"to start without those blobs, delete %s", previous, dataDir, record)
+			"start it with --blob-dir %s, or move all blobs from there to %s; "+
+			"to start without those blobs, delete %s", previous, shell.Quote(previous), dataDir, record)
 	}
 
 	return blobDirPlan{path: dataDir, endsPairing: true}, nil

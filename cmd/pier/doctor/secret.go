@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/cluster/transport"
+	"pier/internal/shell"
 )
 
 // oldSecretWarning is how far in advance checkRotation warns that an old cluster secret, and with it the old CA,
@@ -23,7 +24,8 @@ func (d *Doctor) checkSecret() client.Finding {
 	if err == nil && mode&0o007 != 0 {
 		return client.Problem(check,
 			client.Textf("every user of this machine can use the cluster secret: %s has mode %04o", path, mode),
-			client.Textf("chmod o= %s, and `pier cluster secret rotate` if another user may have read it", path))
+			client.Textf("chmod o= %s, and `pier cluster secret rotate` if another user may have read it",
+				shell.Quote(path)))
 	}
 
 	// The initial file is optional, and may have been deleted after the first start.

@@ -15,6 +15,7 @@ import (
 	"pier/blobsync/store"
 	"pier/fsm"
 	"pier/internal/disk"
+	"pier/internal/shell"
 	"pier/internal/units"
 )
 
@@ -40,11 +41,11 @@ func checkMode(check client.CheckName, path string) client.Finding {
 	case mode&0o002 != 0:
 		return client.Problem(check,
 			client.Textf("every user of this machine can change %s (mode %04o)", path, mode),
-			client.Textf("chmod o= %s", path))
+			client.Textf("chmod o= %s", shell.Quote(path)))
 	case mode&0o005 != 0:
 		return client.Warning(check,
 			client.Textf("every user of this machine can read the images in %s (mode %04o)", path, mode),
-			client.Textf("chmod o= %s", path))
+			client.Textf("chmod o= %s", shell.Quote(path)))
 	}
 
 	return client.Fine(check, "the directory is not world-readable or world-writable")

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"syscall"
+
+	"pier/internal/shell"
 )
 
 // checkAccess returns an error if the node couldn't read its files or reach its directories. `pier init` runs as root
@@ -39,7 +41,7 @@ func (p *plan) checkAccess(ctx context.Context) error {
 	for _, file := range files {
 		if exists(file) && p.Service.isDenied(ctx, "-r", file) {
 			return fmt.Errorf("the service can't read %s; give its user access, as with "+
-				"`chgrp pier %[1]s && chmod g+r %[1]s`, and run this command again", file)
+				"`chgrp pier %s && chmod g+r %[2]s`, and run this command again", file, shell.Quote(file))
 		}
 	}
 

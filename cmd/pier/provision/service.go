@@ -13,6 +13,7 @@ import (
 
 	"pier/cmd/pier/config"
 	"pier/internal/disk"
+	"pier/internal/shell"
 )
 
 // Service describes how a node runs on this machine. With the zero value, the current user starts the node by hand.
@@ -140,10 +141,10 @@ func (s Service) startCommand(file string) string {
 	case s.Systemctl != nil:
 		return "systemctl enable --now pier"
 	case s.User != nil:
-		return "runuser -u " + s.User.Username + " -- pier serve --config " + file
+		return shell.Join("runuser", "-u", s.User.Username, "--", "pier", "serve", "--config", file)
 	}
 
-	return "pier serve --config " + file
+	return "pier serve --config " + shell.Quote(file)
 }
 
 // directories returns the directories to which a node writes.
@@ -165,7 +166,7 @@ func (s Service) checkDirectories(cfg config.Config) error {
 
 		if s.needsOwner(dir) && !isEmpty(dir) {
 			return fmt.Errorf("%s has files, and doesn't belong to the user %s; choose an empty directory, "+
-				"or run `chown -R %[2]s: %[1]s` if the files are Pier's", dir, s.User.Username)
+				"or run `chown -R %s` if the files are Pier's", dir, s.User.Username, shell.Join(s.User.Username+":", dir))
 		}
 	}
 

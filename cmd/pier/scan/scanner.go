@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"pier/images/report"
+	"pier/internal/shell"
 )
 
 // Tools lists the scanners that Installed supports, in order of preference.
@@ -136,7 +137,7 @@ func (s Scanner) parseScan(data []byte) (*report.Report, error) {
 			parsed.Format)
 	case parsed.Kind == report.KindAnalysis && !strings.EqualFold(s.Name, parsed.ToolName):
 		return nil, fmt.Errorf("printed an empty report of the tool %q, which may be a linter; if that tool looks for "+
-			"vulnerabilities, confirm this with --name %[1]q", parsed.ToolName)
+			"vulnerabilities, confirm this with --name %s", parsed.ToolName, shell.Quote(parsed.ToolName))
 	}
 	return parsed, nil
 }

@@ -20,6 +20,7 @@ import (
 	"pier/cmd/pier/repair"
 	"pier/internal/pattern"
 	"pier/internal/s3"
+	"pier/internal/shell"
 	"pier/internal/units"
 )
 
@@ -133,7 +134,8 @@ func withTrashHint(err error, target string) error {
 		return err
 	}
 
-	return cli.UsageError("%w; to restore a deleted image instead of a backup, run `pier trash restore %s`", err, target)
+	return cli.UsageError("%w; to restore a deleted image instead of a backup, run `pier trash restore %s`",
+		err, shell.Quote(target))
 }
 
 // parseAt returns the time in the --at flag, or the zero time if the flag is missing.
@@ -283,20 +285,20 @@ func resumeArgs(target string) string {
 	if err != nil {
 		return "" // The snapshots were copied to a directory.
 	}
-	return fmt.Sprintf(" %s --endpoint %s", folder.Sub(".."), folder.EndpointURL())
+	return " " + shell.Join(folder.Sub("..").String(), "--endpoint", folder.EndpointURL().String())
 }
 
 // serveFlags returns the flags with which the user must start the restored node.
 func (o *restoreOptions) serveFlags(target string) string {
-	flags := "--data-dir " + o.DataDir
+	flags := "--data-dir " + shell.Quote(o.DataDir)
 	if o.blobDir != "" {
-		flags += " --blob-dir " + o.blobDir
+		flags += " --blob-dir " + shell.Quote(o.blobDir)
 	}
 
 	if o.withoutLayers {
-		flags += " --blob-source " + target
+		flags += " --blob-source " + shell.Quote(target)
 		if o.keys.Identity != "" {
-			flags += " --blob-source-identity " + o.keys.Identity
+			flags += " --blob-source-identity " + shell.Quote(o.keys.Identity)
 		}
 	}
 

@@ -5,6 +5,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/shell"
 )
 
 func newDrain(s *cli.Session) *cobra.Command {
@@ -34,7 +35,7 @@ func drainNode(s *cli.Session, node string, force bool) error {
 	if force {
 		outcome = node + " was drained by force, so pushes or pulls may fail without it"
 	}
-	outcome += "; when it is back, run `pier cluster undrain " + node + "`"
+	outcome += "; when it is back, run `pier cluster undrain " + shell.Quote(node) + "`"
 
 	return depart(s, client.DrainNode, client.DrainRequest{Node: node, Force: force}, outcome)
 }

@@ -59,7 +59,7 @@ func commandHints(n *node.Node, dir string) (string, error) {
 		lines = append(lines, "  "+pier+" cluster status "+dataDirFlag)
 	} else {
 		lines = append(lines,
-			"  "+pier+" cluster status --server "+n.Address(),
+			"  "+pier+" cluster status --server "+shell.Quote(n.Address()),
 			"",
 			"Administrative commands need the data directory instead of the address:",
 			"  "+pier+" user ls "+dataDirFlag,

@@ -11,6 +11,7 @@ import (
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/harbor"
 	"pier/images/transfer"
+	"pier/internal/shell"
 )
 
 // translate runs `pier import --translate`.
@@ -74,7 +75,8 @@ func printTranslation(w io.Writer, s harbor.Summary, dir string) {
 	for _, name := range slices.Sorted(maps.Keys(s.WebhookHosts)) {
 		fmt.Fprintf(w, "  - allow the host %s for teams, or delete the webhook %s\n", s.WebhookHosts[name], name)
 	}
-	fmt.Fprintf(w, "  - run `pier apply -f %s` if the final import is done; otherwise, translate again after it\n", dir)
+	fmt.Fprintf(w, "  - run `pier apply -f %s` if the final import is done; otherwise, translate again after it\n",
+		shell.Quote(dir))
 	for _, export := range s.Exports {
 		fmt.Fprintf(w, "  - replace the replication rule %q; in %s, run `%s`\n", export.Rule, dir, export.Command)
 	}

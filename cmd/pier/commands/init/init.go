@@ -16,6 +16,7 @@ import (
 	"pier/cmd/pier/cli"
 	"pier/cmd/pier/config"
 	"pier/cmd/pier/provision"
+	"pier/internal/shell"
 	"pier/internal/textfile"
 )
 
@@ -230,9 +231,9 @@ func printStepsAfterInit(w io.Writer, result provision.Result) {
 	_, address, _ := strings.Cut(strings.TrimSuffix(result.URL, "/"), "://")
 	fmt.Fprintf(w, "\n%s\n\n", clientsHeading)
 	if result.CAFingerprint != "" {
-		fmt.Fprintf(w, "  sudo pier setup %s --fingerprint %s\n", address, result.CAFingerprint)
+		fmt.Fprintf(w, "  sudo pier setup %s --fingerprint %s\n", shell.Quote(address), result.CAFingerprint)
 	}
-	fmt.Fprintf(w, "  docker login %s\n", strings.TrimSuffix(address, ":443"))
+	fmt.Fprintf(w, "  docker login %s\n", shell.Quote(strings.TrimSuffix(address, ":443")))
 	fmt.Fprintf(w, "\nFor machines without pier, and for other clients, open %s/-/connect\n",
 		strings.TrimSuffix(result.URL, "/"))
 

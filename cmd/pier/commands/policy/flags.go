@@ -7,6 +7,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/shell"
 	"pier/internal/units"
 )
 
@@ -62,8 +63,8 @@ func (p *policyFlags) request(cmd *cobra.Command, pattern string) (client.Policy
 			continue
 		}
 
-		return p.Policy, cli.UsageError("--%s can't be empty or zero; to remove the rule, run `pier policy unset '%s' %s`",
-			field.Name, pattern, field.Name)
+		return p.Policy, cli.UsageError("--%s can't be empty or zero; to remove the rule, run `pier policy unset %s %s`",
+			field.Name, shell.Quote(pattern), field.Name)
 	}
 
 	return p.scope.narrow(cmd, p.Policy)

@@ -12,6 +12,7 @@ import (
 	"pier/internal/cafile"
 	"pier/internal/model"
 	"pier/internal/oci"
+	"pier/internal/shell"
 )
 
 // mirrorReport is what the nodes say about the registries that they are to mirror.
@@ -39,7 +40,7 @@ func probeMirrors(ctx context.Context, nodes []endpoint, registries []string) mi
 			_ = resp.Body.Close()
 
 			if resp.Header.Get("OCI-Namespace") == "" {
-				report.warn("%s is not an upstream; `pier upstream add %[1]s` adds it", registry)
+				report.warn("%s is not an upstream; `pier upstream add %s` adds it", registry, shell.Quote(registry))
 				continue
 			}
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"pier/cmd/pier/cli"
+	"pier/internal/shell"
 )
 
 var errMacOSMirror = errors.New("--mirror can't configure the virtual machine in which containers run on macOS; " +
@@ -37,8 +38,8 @@ func (o *setupOptions) printMacOSSteps(w io.Writer, nodes []endpoint) {
 		installed := filepath.Join(o.root, cli.InstalledPath(n.address))
 
 		// Docker omits the default port from the names of images.
-		dir := "~/.docker/certs.d/'" + strings.TrimSuffix(n.address, ":443") + "'"
-		fmt.Fprintf(w, "  mkdir -p %s && cp '%s' %[1]s\n", dir, installed)
+		dir := "~/.docker/certs.d/" + shell.Quote(strings.TrimSuffix(n.address, ":443"))
+		fmt.Fprintf(w, "  mkdir -p %s && cp %s %[1]s\n", dir, shell.Quote(installed))
 	}
 
 	fmt.Fprintf(w, "\nFor Podman, follow %s/-/connect?client=podman\n", nodes[0].url())

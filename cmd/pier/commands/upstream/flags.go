@@ -10,6 +10,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/cli"
 	"pier/internal/cafile"
+	"pier/internal/shell"
 )
 
 // upstreamFlags holds the flags of `pier upstream add` and `pier upstream set`. Most flags need no field here, because
@@ -92,7 +93,8 @@ func (u *upstreamFlags) request(cmd *cobra.Command, name string) (client.Upstrea
 // repositories.
 func warnOfUpstream(s *cli.Session, c client.UpstreamChange) {
 	if c.Failure != "" {
-		s.Warn(fmt.Sprintf("%s fails: %s; `pier upstream set %[1]s` changes its settings", c.Name, c.Failure))
+		s.Warn(fmt.Sprintf("%s fails: %s; `pier upstream set %s` changes its settings",
+			c.Name, c.Failure, shell.Quote(c.Name)))
 	}
 	if len(c.Collisions) > 0 {
 		s.Warn(collisionsText(c.Collisions))

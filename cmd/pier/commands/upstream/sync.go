@@ -9,6 +9,7 @@ import (
 
 	"pier/api/client"
 	"pier/cmd/pier/cli"
+	"pier/internal/shell"
 	"pier/internal/wait"
 )
 
@@ -75,7 +76,7 @@ func syncUpstream(s *cli.Session, name string) (client.Upstream, error) {
 	bar := cli.NewProgress(s.Cmd)
 	defer bar.Clear()
 
-	advice := "the sync continues, and `pier upstream ls " + name + "` shows its progress"
+	advice := "the sync continues, and `pier upstream ls " + shell.Quote(name) + "` shows its progress"
 
 	for {
 		if err := wait.Sleep(s.Context(), syncPollInterval); err != nil {
