@@ -20,6 +20,10 @@ func (d decimalValue) Set(text string) error {
 
 // useDecimal makes a flag ignore leading zeros, if it takes a whole number.
 func useDecimal(flag *pflag.Flag) {
+	if _, isLimit := flag.Value.(*LimitFlag); isLimit {
+		return // A limit has its own decimal parser.
+	}
+
 	if kind := strings.TrimRight(flag.Value.Type(), "0123456789"); kind == "int" || kind == "uint" {
 		flag.Value = decimalValue{flag.Value}
 	}
