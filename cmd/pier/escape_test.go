@@ -36,4 +36,10 @@ func TestControlCharactersAreRemoved(t *testing.T) {
 			t.Errorf("pier %v printed %q, want the server's text without control characters", args, out.String())
 		}
 	}
+
+	var out bytes.Buffer
+	run(t.Context(), []string{"cluster", "status", "-o", "json", "--server", server.URL}, &out, io.Discard)
+	if !strings.Contains(out.String(), evil) {
+		t.Errorf("the JSON output is %q, want it to keep the value %s", out.String(), evil)
+	}
 }

@@ -129,7 +129,7 @@ func TestEscapeSequencesFromServerDoNotReachTerminal(t *testing.T) {
 		t.Setenv("NO_COLOR", c.noColor)
 
 		shown, err := runInTerminal("cluster", "ls")
-		isClean := strings.Contains(shown, "a forged b") && strings.Contains(shown, "dead?[8m??")
+		isClean := strings.Contains(shown, "a forged b") && strings.Contains(shown, `dead\u001b[8m\u009b\u000d`)
 		if err != nil || !isClean || strings.Count(shown, "\x1b") != c.escapes {
 			t.Errorf("%+v: output = %q, %v, want sanitized names and %d escape sequences", c, shown, err, c.escapes)
 		}

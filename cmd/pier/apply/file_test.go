@@ -23,7 +23,7 @@ var badFiles = map[string]string{
 	"robots: [{name: *hush}]":     "aliases aren't supported",
 	"robots: [{disabled: hush}]":  "disabled must be true or false",
 	"policies: [{keep_last: -1}]": "keep_last must be a whole number",
-	"policies: [{quota: hush}]":   "quota must be a size",
+	"policies: [{quota: hush}]":   "quota: want a size",
 	"policies: [{keep_last: 1, keep-last: 2}]":   "appears twice",
 	"grants: [{right: pull, permission: push}]":  "different values",
 	"robots: [{permission: pull}]":               "unknown key \"permission\"",

@@ -9,7 +9,7 @@ import (
 
 func TestProgressFitsTheTerminalWidth(t *testing.T) {
 	for columns, want := range map[int]string{
-		0: " 25 %  1 of 4 tags?[2J\n100 %  all\n",
+		0: " 25 %  1 of 4 tags\\u001b[2J\n100 %  all\n",
 		40: "\r[=====               ]  25 %  1 of 4 ta\r[====================] 100 %  all      \r" +
 			strings.Repeat(" ", 39) + "\r",
 	} {

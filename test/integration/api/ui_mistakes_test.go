@@ -54,10 +54,11 @@ var mistakesInForms = []formMistakes{
 	},
 	{
 		"root", "/-/namespaces", "add-namespace", "POST /-/namespace/add", "name=shop&owner=root",
-		"name=A name=pay name=a/b/c/d/e/f/g/h/i owner=nobody owner=! owner=anonymous quota=x",
+		"name=A name=pay name=a/b/c/d/e/f/g/h/i owner=nobody owner=! owner=anonymous quota=x " +
+			"quota=1,5TB quota=1.500GB quota=50",
 	},
 	{"root", "/-/limits", "allow-host", "POST /-/limits", "allow=", "allow=a/b"},
-	{"root", "/-/limits", "robot-lifetime", "POST /-/limits", "robot-lifetime=", "robot-lifetime=x"},
+	{"root", "/-/limits", "robot-lifetime", "POST /-/limits", "robot-lifetime=", "robot-lifetime=x robot-lifetime=6m"},
 	{
 		"root", "/-/trust", "trust-rule", "POST /-/trust",
 		"name=pay-a&robot=pay-ci&issuer=https://ci.test&audience=a&claims=a=b",
@@ -75,11 +76,11 @@ var mistakesInForms = []formMistakes{
 	{"root", "/-/policy?pattern=a&tags=", "rules", "GET /-/policy", "pattern=a&preview=yes", "tags=a tags=[&keep-last=1"},
 	{
 		"olga", "/-/policy?pattern=pay/a", "rules", "GET /-/policy", "pattern=pay/a&preview=yes",
-		"quota=2GiB undo=1d max-scan-age=999d",
+		"quota=2GiB quota=0,5GB undo=1d max-scan-age=999d",
 	},
 	{
 		"root", "/-/allowlist", "dismiss", "POST /-/allowlist/add", "id=CVE-1&pattern=a&reason=a&expires=9d",
-		"id=! pattern=a/* reason= expires=x expires=1999-01-01",
+		"id=! pattern=a/* reason= expires=x expires=6m expires=2099-01-01T12:00 expires=1999-01-01",
 	},
 	{
 		"root", "/-/webhook/edit", "webhook", "POST /-/webhook/add", "name=a&url=https://a.test&registry=a.test",
