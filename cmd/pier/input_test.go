@@ -99,6 +99,8 @@ func TestIgnoredInputIsRefused(t *testing.T) {
 		"cluster ok-to-stop a --timeout=-1s":                                  "--timeout",
 		"upstream add a.io --offline --url b.io":                              "leave out --url",
 		"import https://a.io --full-names":                                    "only to files",
+		"backup create ~/saved":                                               "replaced ~",
+		"dev --data-dir=~/pier":                                               "replaced ~",
 		"backup create - --keep 7d":                                           "--keep needs a directory",
 		"backup create ./b --keep 7d --keep 4w":                               "given twice",
 		"user add ann --provider corp --password-stdin":                       "[password-stdin provider] were all set",

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -62,6 +63,10 @@ func checkFlagValue(flag *pflag.Flag, value string, given map[string]string) err
 		return UsageError("--%s is empty; leave the flag out, or %s", flag.Name, checkVariables)
 	}
 
+	if beginsAtHome(value) && !slices.Contains(freeTextFlags, flag.Name) {
+		return UsageError("--%s: %s", flag.Name, expandHome)
+	}
+
 	earlier, isRepeated := given[flag.Name]
 	if isRepeated && earlier != value && !takesList(flag) {
 		return UsageError("--%s takes only one value, but is given twice", flag.Name)
@@ -69,6 +74,14 @@ func checkFlagValue(flag *pflag.Flag, value string, given map[string]string) err
 
 	return nil
 }
+
+// freeTextFlags names the flags whose values are prose, or commands for a shell.
+var freeTextFlags = []string{"description", "reason", "exec"}
+
+const expandHome = "your shell hasn't replaced ~ with your home directory; write $HOME or the full path"
+
+// beginsAtHome reports whether a value is a path with which a command would create a directory named ~.
+func beginsAtHome(value string) bool { return value == "~" || strings.HasPrefix(value, "~/") }
 
 // isEmpty reports whether a value has nothing but the separators of a list.
 func isEmpty(value string) bool {
@@ -91,6 +104,8 @@ func checkArguments(cmd *cobra.Command, args []string) error {
 		case kind == "TEXT": // An empty search text matches everything, as the help says.
 		case isEmpty(arg):
 			return UsageError("argument %d is empty; %s", i+1, checkVariables)
+		case beginsAtHome(arg):
+			return UsageError("argument %d: %s", i+1, expandHome)
 		case namesRepository(kind) && hasEmptyReference(arg):
 			return UsageError("%q has an empty tag or digest; %s", arg, checkVariables)
 		}
