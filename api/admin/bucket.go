@@ -112,7 +112,7 @@ func (b Buckets) get(ctx context.Context, s *httpguard.Session, in client.Bucket
 
 	progress, progressErr := b.state.BucketProgress()
 	for _, image := range progress.Snapshot.Incomplete {
-		if end := strings.IndexAny(image, ":@"); end > 0 && s.MayPull(oci.Repo(image[:end])) {
+		if repo := oci.SplitReference(image).Name(); repo != image && s.MayPull(oci.Repo(repo)) {
 			described.Incomplete = append(described.Incomplete, image)
 		}
 	}

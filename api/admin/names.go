@@ -2,7 +2,9 @@ package admin
 
 import (
 	"context"
+	"net"
 	"slices"
+	"strings"
 
 	"github.com/opencontainers/go-digest"
 
@@ -27,6 +29,7 @@ func (n names) routes() []route {
 	return []route{
 		callRoute(client.CompleteDigest, latest(n.completeDigest)),
 		callRoute(client.IsOwnHost, n.isOwnHost),
+		callRoute(client.IsOwnPort, n.isOwnPort),
 	}
 }
 
@@ -68,14 +71,40 @@ func parseShortDigest(text string) (fsm.ShortDigest, error) {
 
 // isOwnHost reports whether a host name refers to this registry or to one of its nodes.
 func (n names) isOwnHost(_ context.Context, _ *httpguard.Session, in client.HostRequest) (bool, error) {
+	isOwn, err := ownHosts(n.state, n.access)
+	if err != nil {
+		return false, err
+	}
+	return isOwn(in.Host), nil
+}
+
+// ownHosts returns a function that reports whether a host refers to this registry or to one of its nodes. That function
+// ignores the host's port.
+func ownHosts(state *fsm.State, access *httpguard.Control) (func(host string) bool, error) {
+	nodes, err := state.Nodes()
+	if err != nil {
+		return nil, err
+	}
+
+	return func(address string) bool {
+		host := httpguard.HostName(address)
+		isNode := slices.ContainsFunc(nodes, func(node model.Node) bool {
+			return node.Name == host || httpguard.HostName(node.API) == host
+		})
+		return isNode || access.IsOwnName(host)
+	}, nil
+}
+
+// isOwnPort reports whether the port of a host is that of the public URL or of a node.
+func (n names) isOwnPort(_ context.Context, _ *httpguard.Session, in client.HostRequest) (bool, error) {
 	nodes, err := n.state.Nodes()
 	if err != nil {
 		return false, err
 	}
 
-	host := httpguard.HostName(in.Host)
-	isNode := slices.ContainsFunc(nodes, func(node model.Node) bool {
-		return node.Name == host || httpguard.HostName(node.API) == host
-	})
-	return isNode || n.access.IsOwnName(host), nil
+	_, port, _ := net.SplitHostPort(in.Host)
+	hasPort := func(address string) bool { return strings.HasSuffix(strings.TrimSuffix(address, "/"), ":"+port) }
+
+	isNode := slices.ContainsFunc(nodes, func(node model.Node) bool { return hasPort(node.API) })
+	return isNode || hasPort(n.access.PublicURL), nil
 }

@@ -25,4 +25,7 @@ var (
 
 	// IsOwnHost reports whether a host is one of the registry's names, or the address of one of its nodes.
 	IsOwnHost = Call[HostRequest, bool]{Path: "/host", Stability: Internal, Right: LoggedIn, Read: true}
+
+	// IsOwnPort reports whether the port of a host is that of the registry's public URL, or of one of its nodes.
+	IsOwnPort = Call[HostRequest, bool]{Path: "/port", Stability: Internal, Right: LoggedIn, Read: true}
 )

@@ -8,6 +8,7 @@ import (
 	"pier/api/admin"
 	"pier/api/client"
 	"pier/api/ui/html"
+	"pier/internal/oci"
 )
 
 // maxUsedRows limits how many images the "In use" page shows. The limit is divided evenly among the lists, and applies
@@ -43,8 +44,8 @@ func (p inUsePage) list(r *http.Request, s *httpguard.Session) (html.Body, error
 		}
 
 		for _, name := range list.Images[:min(len(list.Images), limit)] {
-			repoEnd := strings.IndexAny(name, ":@")
-			view.Images = append(view.Images, html.UsedImage{Repository: name[:repoEnd], Reference: name[repoEnd:]})
+			repo := oci.SplitReference(name).Name()
+			view.Images = append(view.Images, html.UsedImage{Repository: repo, Reference: strings.TrimPrefix(name, repo)})
 		}
 		page.Lists = append(page.Lists, view)
 	}

@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 
@@ -28,29 +29,19 @@ func (ref reference) isImage() bool {
 
 // parseReference parses a name of the form REPOSITORY[:TAG][@DIGEST].
 func parseReference(name string) (reference, error) {
-	name, hash, hasDigest := strings.Cut(name, "@")
-	name, tag, hasTag := strings.Cut(name, ":")
-
-	repo, err := oci.ParseRepo(name)
+	parsed, err := oci.ParseReferenceWith(name, fsm.ParseShortDigest)
+	if errors.Is(err, oci.ErrHostInvalid) {
+		return reference{}, oci.ErrNameInvalid // Here, the first segment is always a part of the repository's name.
+	}
 	if err != nil {
 		return reference{}, err
 	}
-	ref := reference{repo: repo}
 
-	if hasTag {
-		ref.tag, err = oci.ParseTag(tag)
-		if err != nil {
-			return reference{}, err
-		}
+	repo, err := oci.ParseRepo(parsed.Name())
+	if err != nil {
+		return reference{}, err
 	}
-
-	if hasDigest {
-		if _, err := fsm.ParseShortDigest(hash); err != nil {
-			return reference{}, err
-		}
-		ref.digest = digest.Digest(hash)
-	}
-	return ref, nil
+	return reference{repo: repo, tag: oci.Tag(parsed.Tag), digest: digest.Digest(parsed.Digest)}, nil
 }
 
 // needsForPath returns the permission needed to view a URL path, which is the pull permission if the path names an
@@ -77,8 +68,8 @@ func (p *UI) openPasted(next http.Handler) http.Handler {
 }
 
 // pastedPath returns the URL path of the image or repository that the last word of the search text names. It reports
-// false for an ordinary search, in which that word has no registry host or digest, and isn't the full name of a tag
-// that the visitor may pull.
+// false for an image of another registry, and for an ordinary search, in which that word has no registry host or
+// digest, and isn't the full name of a tag that the visitor may pull.
 func (p *UI) pastedPath(info *request.Info, r *http.Request) (string, bool) {
 	words := strings.Fields(r.URL.Query().Get("q"))
 	if len(words) == 0 {
@@ -89,16 +80,19 @@ func (p *UI) pastedPath(info *request.Info, r *http.Request) (string, bool) {
 	if _, err := fsm.ParseShortDigest(name); err == nil {
 		return "", false // This is sha256:HEX, which only looks like REPOSITORY:TAG.
 	}
-	if _, withoutScheme, ok := strings.Cut(name, "://"); ok {
-		name = withoutScheme
+
+	pasted := oci.SplitReference(name)
+	_, origin := p.access.Origin(r)
+	if path, isBelow := strings.CutPrefix(name, origin+"/"); isBelow {
+		pasted = oci.SplitReference("https://" + origin + "/" + path) // This also recognizes a host without a dot.
 	}
 
-	_, ownHost := p.access.Origin(r)
-	host, path, _ := strings.Cut(name, "/")
-	hasHost := path != "" && (strings.Contains(host, ":") || host == ownHost || p.access.IsOwnName(host))
-	if hasHost {
-		name = path
+	hasHost := pasted.Host != "" && p.isOwnHost(r, pasted.Host)
+	local, ok := pasted.Local(hasHost)
+	if !ok {
+		return "", false
 	}
+	name = local.String()
 
 	ref, err := parseReference(name)
 	if err != nil {
@@ -113,4 +107,12 @@ func (p *UI) pastedPath(info *request.Info, r *http.Request) (string, bool) {
 
 	repo := string(ref.repo)
 	return html.Path(repo, strings.TrimPrefix(name, repo)), true
+}
+
+// isOwnHost reports whether a pasted host is a name of this registry, or the name at which the visitor has reached it.
+func (p *UI) isOwnHost(r *http.Request, address string) bool {
+	_, origin := p.access.Origin(r)
+	host := httpguard.HostName(address)
+
+	return host == httpguard.HostName(origin) || host == httpguard.HostName(r.Host) || p.access.IsOwnName(host)
 }

@@ -137,7 +137,7 @@ func hasOneImagePerPlatform(list v1.Index) bool {
 // addAttachment lists a signature, attestation or SBOM under the tag that cosign expects. The layout doesn't record the
 // subject, which is the image that has the same name.
 func (l *layoutLister) addAttachment(entry indexEntry, sameName []digest.Digest) {
-	repo, tag := splitReference(entry.name())
+	repo, tag := nameInLayout(entry.name())
 	_, isAttachmentTag := fsm.DigestInTag(oci.Tag(tag))
 	image := entry.image()
 

@@ -76,28 +76,25 @@ func (s imageSet) Images(_ context.Context, repo string) ([]Image, error) {
 
 // add adds an image under the repository and the tag of a reference.
 func (s imageSet) add(reference string, image Image, fullNames bool) {
-	repo, tag := splitReference(reference)
+	repo, tag := nameInLayout(reference)
 	repo = repositoryName(repo, fullNames)
 
 	image.Tag = tag
 	s[repo] = append(s[repo], image)
 }
 
-// splitReference splits a reference such as docker.io/library/alpine:3 or team/app@DIGEST. A single word is a tag
-// without a repository, as is usual in OCI layouts.
-func splitReference(reference string) (repo, tag string) {
-	name, _, hasDigest := strings.Cut(reference, "@")
-	repo, tag, hasColon := strings.CutLast(name, ":")
+// nameInLayout returns the repository and the tag of an image in an archive or a layout. A single word is a tag without
+// a repository, as is usual in OCI layouts.
+func nameInLayout(reference string) (repo, tag string) {
+	ref := oci.SplitReference(reference)
 
 	switch {
-	case hasColon && !strings.Contains(tag, "/"):
-		return repo, tag
-	case hasDigest:
-		return name, ""
-	case strings.Contains(name, "/"):
-		return name, "latest"
+	case ref.Tag != "" || ref.Digest != "":
+		return ref.Name(), ref.Tag
+	case strings.Contains(ref.Name(), "/"):
+		return ref.Name(), "latest"
 	}
-	return "", name
+	return "", reference
 }
 
 // finish removes duplicates and sorts the tags. If two different images have the same name, as images from two
@@ -126,14 +123,10 @@ func (s imageSet) finish() {
 // repositoryName converts a repository name from a client's image store to a name in Pier. It drops the registry host,
 // unless full is set: then it returns the name that a pull-through cache would use.
 func repositoryName(name string, full bool) string {
-	host, repo, hasSlash := strings.Cut(name, "/")
-	looksLikeHost := strings.ContainsAny(host, ".:") || host == "localhost"
-	if !hasSlash || !looksLikeHost {
-		host = remote.DockerHub
-		repo = name
-	}
+	ref := oci.SplitReference(name)
+	host := remote.CanonicalHost(cmp.Or(ref.Host, remote.DockerHub))
 
-	host = remote.CanonicalHost(host)
+	repo := ref.Path
 	if host == remote.DockerHub {
 		repo = strings.TrimPrefix(repo, "library/")
 	}

@@ -15,6 +15,7 @@ import (
 
 	"pier/images/remote"
 	"pier/internal/egress"
+	"pier/internal/oci"
 )
 
 // Opened is a Source that holds open files or connections, and must be closed after use.
@@ -115,4 +116,24 @@ func detect(ctx context.Context, in files, o OpenOptions) (Opened, error) {
 		return source, nil
 	}
 	return openZot(dir)
+}
+
+// WithoutSource removes the name of the source registry from a reference or a pattern that begins with it. It returns
+// any other text unchanged, and also every text if the source isn't a registry.
+func WithoutSource(source, text string) string {
+	if !IsRegistry(source) {
+		return text
+	}
+
+	name, _ := remote.ParseName(source)
+	ref := oci.SplitReference(text)
+	if remote.CanonicalHost(ref.Host) != remote.CanonicalHost(name.Host()) {
+		return text
+	}
+
+	repo, isBelow := name.Relative(ref.Path)
+	if !isBelow {
+		return text
+	}
+	return repo + strings.TrimPrefix(text, ref.Name())
 }

@@ -64,9 +64,8 @@ func (s Selection) Check() error {
 func hasDigest(text string) bool { return strings.Contains(text, "@") }
 
 func splitPinned(text string) (string, digest.Digest) {
-	repo, _ := splitReference(text)
-	_, d, _ := strings.Cut(text, "@")
-	return repo, digest.Digest(d)
+	ref := oci.SplitReference(text)
+	return ref.Name(), digest.Digest(ref.Digest)
 }
 
 func (s Selection) pinnedReferences() []string {
@@ -94,7 +93,8 @@ func splitPattern(text string) (pattern.Pattern, string) {
 		return pattern.Pattern(repo), noTags
 	}
 
-	repos, tags, hasTags := strings.Cut(text, ":")
+	repos := oci.SplitReference(text).Name()
+	tags, hasTags := strings.CutPrefix(text, repos+":")
 	if !hasTags {
 		tags = "*"
 	}

@@ -4,6 +4,7 @@ import "errors"
 
 // The parsers return these errors.
 var (
+	ErrHostInvalid     = errors.New("not a host with an optional port")
 	ErrNameInvalid     = errors.New("not a repository name")
 	ErrTagInvalid      = errors.New("not a valid tag name")
 	ErrDigestInvalid   = errors.New("not a sha256 or sha512 digest")

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"pier/api/client"
+	"pier/internal/oci"
 )
 
 // placeholder returns the word that stands for argument i in the command's usage line, such as REPOSITORY, or "" if the
@@ -95,29 +96,63 @@ func (s *Session) removeHostsFromFlag(flag *pflag.Flag) error {
 // WithoutHost strips this registry's host from an image or repository name. It returns an error if the name clearly
 // belongs to another registry, because the command would otherwise act on the wrong registry.
 func (s *Session) WithoutHost(name string) (string, error) {
-	prefix, path := cutHost(name)
-	if prefix == "" {
+	ref := oci.SplitReference(name)
+	if ref.Host == "" {
 		return name, nil
 	}
 
-	host := withoutScheme(prefix)
-	isOwn, err := s.IsOwnHost(host)
+	isOwn, err := s.checkHost(ref.Host)
 	if err != nil {
 		return "", err
 	}
-	if isOwn {
-		return path, nil
+
+	local, ok := ref.Local(isOwn)
+	if !ok {
+		return "", UsageError("%s is not a known name of this registry; leave it out, or set --server to its URL", ref.Host)
 	}
 
-	// Without a scheme or a port, a first segment such as docker.io may be part of the repository's name.
-	if !strings.Contains(prefix, ":") {
-		return name, nil
-	}
-
-	return "", UsageError("%s is not a known name of this registry; leave it out, or set --server to its URL", host)
+	// The rest of the text stays as it is, so that the caller still notices an empty tag or digest.
+	return local.Path + strings.TrimPrefix(name, ref.Name()), nil
 }
 
-// IsOwnHost reports whether a host, which may include a port, is a name of the registry that the command talks to.
+// checkHost is like IsOwnHost, but also checks the port. It asks about each host only once, because a file can name a
+// host thousands of times.
+func (s *Session) checkHost(host string) (bool, error) {
+	if isOwn, ok := s.checkedHosts[host]; ok {
+		return isOwn, nil
+	}
+
+	isOwn, err := s.IsOwnHost(host)
+	if err != nil {
+		return false, err
+	}
+	if isOwn {
+		s.warnAboutPort(host)
+	}
+
+	s.checkedHosts[host] = isOwn
+	return isOwn, nil
+}
+
+// warnAboutPort warns if one of the registry's names comes with a port that the registry doesn't know. That may be a
+// proxy or a port that Docker publishes, but also a second registry on the same machine.
+func (s *Session) warnAboutPort(host string) {
+	port := portOf(host)
+	if port == "" || port == portOf(withoutScheme(s.Server)) {
+		return
+	}
+
+	if isOwn, err := s.Call(client.IsOwnPort, client.HostRequest{Host: host}); err != nil || !isOwn {
+		s.Warn(host + " is taken for this registry, although the port is unknown to it; " +
+			"if that is another registry, set --server to its URL")
+	}
+}
+
+func portOf(address string) string {
+	return (&url.URL{Host: address}).Port()
+}
+
+// IsOwnHost reports whether a host is a name of the registry that the command talks to. It ignores the host's port.
 func (s *Session) IsOwnHost(host string) (bool, error) {
 	server := withoutScheme(s.Server)
 	if strings.EqualFold(HostName(host), HostName(server)) {
@@ -137,11 +172,6 @@ func withoutScheme(text string) string {
 		return address
 	}
 	return text
-}
-
-// LooksLikeHost tells a host from other names by the same rule as Docker.
-func LooksLikeHost(text string) bool {
-	return strings.ContainsAny(text, ".:") || text == "localhost"
 }
 
 // HostName returns an address without its port.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/internal/oci"
 	"pier/internal/pattern"
 	"pier/internal/units"
 )
@@ -20,14 +21,8 @@ type Image struct {
 // ParseImage splits an argument into its parts without validating them. It accepts a tag and a digest together, because
 // Kubernetes and Docker print image names in that form.
 func ParseImage(text string) Image {
-	name, digest, _ := strings.Cut(text, "@")
-
-	// A colon before the last slash separates a host from its port.
-	if repo, tag, found := strings.CutLast(name, ":"); found && !strings.Contains(tag, "/") {
-		return Image{Repo: repo, Tag: tag, Digest: digest}
-	}
-
-	return Image{Repo: name, Digest: digest}
+	ref := oci.SplitReference(text)
+	return Image{Repo: ref.Name(), Tag: ref.Tag, Digest: ref.Digest}
 }
 
 // ParseTag is like ParseImage, but returns a usage error if the argument has no tag.

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"pier/api/client"
+	"pier/internal/oci"
 )
 
 // PrepareAsClient is like prepare, for a command that must reach the registry in the same way as Docker: over the
@@ -45,12 +46,13 @@ func (s *Session) PrepareAsClient(cmd *cobra.Command, image string) (Image, erro
 
 // cutHost splits an image's name after a first segment that looks like a host. The host keeps its scheme, if any.
 func cutHost(image string) (host, path string) {
-	isURL := strings.Contains(image, "://")
-	first, path, hasPath := strings.Cut(withoutScheme(image), "/")
-	if !hasPath || (!isURL && !LooksLikeHost(first)) {
+	ref := oci.SplitReference(image)
+	if ref.Host == "" {
 		return "", image
 	}
-	return strings.TrimSuffix(image, "/"+path), path
+
+	host = strings.TrimSuffix(ref.Name(), "/"+ref.Path)
+	return host, strings.TrimPrefix(image, host+"/")
 }
 
 // namesServer reports whether the host in an image's name is the registry to talk to. Without a port or a scheme, it

@@ -36,6 +36,8 @@ type Session struct {
 	isLastLogin bool
 	// isClient is true if the command must reach the registry as Docker would. See PrepareAsClient.
 	isClient bool
+	// checkedHosts records which of the hosts in the names of images are this registry's.
+	checkedHosts map[string]bool
 	// stale holds the latest argument of NoteStale, as a string.
 	stale atomic.Value
 	// revocationPending is true while the command has taken access away, and hasn't waited for all nodes yet.
@@ -60,6 +62,7 @@ func (s *Session) AddFlags(cmd *cobra.Command) {
 func (s *Session) prepare(cmd *cobra.Command, args []string) error {
 	s.Cmd = cmd
 	s.Warn = printWarnings(cmd.ErrOrStderr())
+	s.checkedHosts = make(map[string]bool)
 
 	if err := s.checkFormat(); err != nil {
 		return err

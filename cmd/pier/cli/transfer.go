@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -12,6 +11,7 @@ import (
 
 	"pier/images/transfer"
 	"pier/internal/cafile"
+	"pier/internal/textfile"
 )
 
 // EndEarly prints what is known about a transfer that has failed, and returns the cause. omissions points into result.
@@ -139,33 +139,44 @@ func AddDigestsFlag(cmd *cobra.Command, file *string) {
 	cmd.Flags().StringVar(file, "digests", "", "file with further images to copy, one REPOSITORY@DIGEST on each line")
 }
 
-// ReadDigests reads the file of the --digests flag, if there is one. The references may begin with the source's host.
-func ReadDigests(file, source string) ([]string, error) {
-	if file == "" {
+// maxDigestsFile limits the size in bytes of the file of --digests. It is enough for about a million images.
+const maxDigestsFile = 128 << 20
+
+// ReadDigests reads the file of the --digests flag, if there is one. withoutHost removes the source's host from a
+// reference.
+func ReadDigests(path string, withoutHost func(string) (string, error)) ([]string, error) {
+	if path == "" {
 		return nil, nil
 	}
 
-	text, err := os.ReadFile(file)
+	file, err := textfile.Read(path, maxDigestsFile)
 	if err != nil {
 		return nil, err
 	}
+	return parseDigests(file, withoutHost)
+}
 
-	var host string
-	if transfer.IsRegistry(source) {
-		host = strings.TrimPrefix(strings.TrimPrefix(source, "https://"), "http://")
-		host = strings.TrimSuffix(host, "/") + "/"
-	}
+func parseDigests(file textfile.File, withoutHost func(string) (string, error)) ([]string, error) {
+	var references []string
+	for entry, err := range file.Entries() {
+		if err != nil {
+			return nil, UsageError("%w", err)
+		}
 
-	var selection transfer.Selection
-	for line := range strings.Lines(string(text)) {
-		line, _, _ = strings.Cut(line, "#")
-		for reference := range strings.FieldsSeq(line) {
-			selection.Digests = append(selection.Digests, strings.TrimPrefix(reference, host))
+		line, _, _ := strings.Cut(entry.Text, "#")
+		for word := range strings.FieldsSeq(line) {
+			reference, err := withoutHost(word)
+			if err != nil {
+				return nil, file.Errorf(entry.Line, "%w", err)
+			}
+
+			selection := transfer.Selection{Digests: []string{reference}}
+			if err := selection.Check(); err != nil {
+				return nil, UsageError("%w", file.Errorf(entry.Line, "%w", err))
+			}
+			references = append(references, reference)
 		}
 	}
 
-	if err := selection.Check(); err != nil {
-		return nil, UsageError("%s: %w", file, err)
-	}
-	return selection.Digests, nil
+	return references, nil
 }

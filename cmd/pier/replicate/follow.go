@@ -306,13 +306,13 @@ func isHeldBack(err error) bool {
 // retryOf returns the reference that repeats the work of a failure. Only an ordinary tag stands for itself, because
 // anything else may have been reached through several images, whose tags can move in the meantime.
 func retryOf(name string) string {
-	_, tag, hasTag := strings.Cut(name, ":")
-	_, isAttachment := fsm.SubjectOfTag(oci.Tag(tag))
+	ref := oci.SplitReference(name)
+	_, isAttachment := fsm.SubjectOfTag(oci.Tag(ref.Tag))
 
-	if !hasTag || isAttachment || strings.Contains(name, "@") {
+	if ref.Tag == "" || isAttachment || ref.Digest != "" {
 		return wholeRepository
 	}
-	return tag
+	return ref.Tag
 }
 
 func (f *follower) finish(ctx context.Context, e ending) {

@@ -58,6 +58,7 @@ var calls = map[string]string{
 	"GET /scan/targets":        anyToken,
 	"GET /why":                 anyToken,
 	"GET /host":                anyToken,
+	"GET /port":                anyToken,
 	"GET /digest":              pullers,
 	"GET /scan/counts":         pullers,
 	"GET /images/inspect":      pullers,

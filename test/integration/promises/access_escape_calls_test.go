@@ -46,6 +46,7 @@ var ownerCalls = map[string][]string{
 	"GET /scan/targets":        {`"tool":"grype"`, `"tool":"grype","pattern":"$repo","reference":"$tag"`},
 	"GET /why":                 {`"digest":"$blob"`, byDigest, byTag},
 	"GET /host":                {`"host":"registry.example"`},
+	"GET /port":                {`"host":"registry.example:5000"`},
 	"GET /images/preview":      {`"repository":"$repo"`, `"repository":"$repo","digests":"$digest"`},
 	"GET /images/companions":   {`"repository":"$repo","digests":"$digest"`},
 	"GET /images/leading-tags": {`"repository":"$repo","digest":"$digest"`},

@@ -12,6 +12,7 @@ import (
 	"pier/api/client"
 	"pier/cmd/pier/cli"
 	"pier/internal/cafile"
+	"pier/internal/oci"
 )
 
 // loginFlags holds the flags of `pier auth login`.
@@ -96,7 +97,7 @@ func (l *loginFlags) splitArguments(cmd *cobra.Command, args []string) (host, pr
 	// The name of a provider may contain dots, but no colon.
 	arg := cli.OptionalArg(args)
 	followsOIDC := l.argsBeforeOIDC == 0 && !strings.Contains(arg, ":")
-	isProvider := l.browser && (followsOIDC || !cli.LooksLikeHost(arg))
+	isProvider := l.browser && (followsOIDC || !oci.LooksLikeHost(arg))
 	if isProvider || cmd.Flags().Changed("server") {
 		return "", arg
 	}

@@ -79,7 +79,7 @@ func (o *exportOptions) run(destination string, patterns []string) error {
 		return err
 	}
 
-	digests, err := cli.ReadDigests(o.digestsFile, "")
+	digests, err := cli.ReadDigests(o.digestsFile, o.WithoutHost)
 	if err != nil {
 		return err
 	}

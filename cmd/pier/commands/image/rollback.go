@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -49,6 +50,11 @@ func rollBack(s *cli.Session, arg, to string, waiting scanWait) error {
 		return cli.UsageError("%q: want REPOSITORY:TAG; name the image to return to with --to", arg)
 	}
 
+	to, err = withinRepository(s, img.Repo, to)
+	if err != nil {
+		return err
+	}
+
 	target, err := rollbackTarget(s, img, to)
 	if err != nil {
 		return err
@@ -71,6 +77,20 @@ func rollBack(s *cli.Session, arg, to string, waiting scanWait) error {
 		Rollback:   true,
 	}
 	return waiting.setTags(s, request, outcome)
+}
+
+// withinRepository reduces the full name of an image in --to to its digest or its tag. Other values stay as they are.
+func withinRepository(s *cli.Session, repo, to string) (string, error) {
+	name, err := s.WithoutHost(to)
+	if err != nil {
+		return "", err
+	}
+
+	img := cli.ParseImage(name)
+	if img.Repo != repo {
+		return to, nil
+	}
+	return cmp.Or(img.Digest, img.Tag, to), nil
 }
 
 // previewRollback shows where a rollback would move a tag.

@@ -75,6 +75,7 @@ func New() *cobra.Command {
 		},
 	}
 	o.AddFlags(cmd)
+	acceptSourceHost(cmd)
 	o.registry.AddFlags(cmd, "source")
 	cli.AddDigestsFlag(cmd, &o.digestsFile)
 
@@ -96,6 +97,19 @@ func New() *cobra.Command {
 	cli.MarkFlagProvisional(cmd, "translate")
 
 	return o.AsksFirst(cmd)
+}
+
+// acceptSourceHost lets the patterns begin with the source's host. That host has to go before the session sees them,
+// because the session refuses the hosts of other registries.
+func acceptSourceHost(cmd *cobra.Command) {
+	prepare := cmd.PersistentPreRunE
+
+	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		for i := 1; i < len(args); i++ {
+			args[i] = transfer.WithoutSource(args[0], args[i])
+		}
+		return prepare(cmd, args)
+	}
 }
 
 // check validates the patterns and flags, and loads the CA certificate and the password from their files.
@@ -125,7 +139,9 @@ func isArchive(arg string) bool {
 }
 
 func (o *importOptions) run(name string) error {
-	digests, err := cli.ReadDigests(o.digestsFile, name)
+	digests, err := cli.ReadDigests(o.digestsFile, func(reference string) (string, error) {
+		return transfer.WithoutSource(name, reference), nil
+	})
 	if err != nil {
 		return err
 	}
