@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -166,12 +167,12 @@ func parseDigests(file textfile.File, withoutHost func(string) (string, error)) 
 		line, _, _ := strings.Cut(entry.Text, "#")
 		for word := range strings.FieldsSeq(line) {
 			reference, err := withoutHost(word)
-			if err != nil {
-				return nil, file.Errorf(entry.Line, "%w", err)
+			if _, isMistake := errors.AsType[*ExitError](err); err != nil && !isMistake {
+				return nil, err
 			}
 
 			selection := transfer.Selection{Digests: []string{reference}}
-			if err := selection.Check(); err != nil {
+			if err := cmp.Or(err, selection.Check()); err != nil {
 				return nil, UsageError("%w", file.Errorf(entry.Line, "%w", err))
 			}
 			references = append(references, reference)
