@@ -103,15 +103,9 @@ func (c *Catalog) Lookup(ref Reference) (digest.Digest, error) {
 	return ref.digestIn(c.state)
 }
 
-// Has reports whether a reference of the form REPOSITORY:TAG or REPOSITORY@DIGEST names an image. The answer is true if
-// the state can't be read.
-func (c *Catalog) Has(reference string) bool {
-	ref, err := parseReference(reference)
-	if err != nil {
-		return false
-	}
-
-	_, err = c.Lookup(ref)
+// Has reports whether ref names an image. The answer is true if the state can't be read.
+func (c *Catalog) Has(ref Reference) bool {
+	_, err := c.Lookup(ref)
 	return !IsUnknown(err)
 }
 

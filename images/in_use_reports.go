@@ -46,8 +46,8 @@ type InUseReport struct {
 	Team pattern.Namespace
 	// ByAdmin allows replacing a list that belongs to the administrators.
 	ByAdmin bool
-	// Images contains references of the form REPOSITORY:TAG or REPOSITORY@DIGEST.
-	Images []string
+	// Images holds references that have either a tag or a digest.
+	Images []Reference
 	// Resolve maps a reported repository name to the name in this registry, which can differ for a mirrored repository.
 	Resolve func(oci.Repo) oci.Repo
 	// MayReport reports whether the client has the report permission on a repository.
@@ -55,14 +55,14 @@ type InUseReport struct {
 }
 
 // ReportInUse replaces a list of images in use, and returns the new list and the entries that it skipped. It skips
-// images that the client may not report. It also skips invalid references, because one mistyped image name must not
-// block the report of a whole cluster. The caller must check that the client may use the list's name.
+// images that the client may not report. The caller must check that the client may use the list's name.
 //
-// ReportInUse returns a *RequestError, and keeps the old list, if the new one would be empty or too large, if there are
-// too many lists, or if the list has a different owner. It also returns the errors of GuardedLog.Propose.
+// ReportInUse returns a *RequestError, and keeps the old list, if the new one would be empty or too large, if it would
+// protect no image any more, if there are too many lists, or if the list has a different owner. It also returns the
+// errors of GuardedLog.Propose.
 func (r *Repositories) ReportInUse(
 	ctx context.Context, caller propose.Caller, reported InUseReport,
-) (InUseList, []string, error) {
+) (InUseList, []Reference, error) {
 	plan, err := r.PlanInUse(reported)
 	if err != nil {
 		return InUseList{}, nil, err
@@ -81,7 +81,7 @@ type InUsePlan struct {
 	// List is the list that replaces Old, which is empty for a first report.
 	Old, List InUseList
 	// Skipped holds the entries of the report that List leaves out.
-	Skipped []string
+	Skipped []Reference
 
 	command fsm.Command
 	orphans []fsm.Document
@@ -119,12 +119,31 @@ func (r *Repositories) PlanInUse(reported InUseReport) (InUsePlan, error) {
 			"the list has no image that you may report, so the old list stays in effect")
 	}
 
+	// If Docker Hub is mirrored, any word in lower case passes for an image, even the one word of an error message.
+	if !r.protectsAny(list) && r.protectsAny(old) {
+		return InUsePlan{}, refuse(Invalid, "this registry has none of the list's images, such as %s, so the old list "+
+			"stays in effect; if none of the old images is in use, remove the list with `pier image in-use rm`",
+			list.References()[0])
+	}
+
 	if err := r.checkCapacity(list, reported.Team); err != nil {
 		return InUsePlan{}, err
 	}
 
 	command, err := list.toCommand()
 	return InUsePlan{Old: old, List: list, Skipped: skipped, command: command, orphans: orphans}, err
+}
+
+// protectsAny reports whether a list names a stored image, or a tag in the trash. An image that can't be looked up
+// counts as stored.
+func (r *Repositories) protectsAny(list InUseList) bool {
+	return slices.ContainsFunc(list.References(), func(ref Reference) bool {
+		_, err := ref.digestIn(r.state)
+		if IsUnknown(err) && ref.Tag != "" {
+			_, err = lastTarget(r.state, ref)
+		}
+		return !IsUnknown(err)
+	})
 }
 
 // checkCapacity returns a *RequestError if a team can't store a list. The lists of a namespace's robots are counted
@@ -177,7 +196,7 @@ func (r *Repositories) deleteOrphanedLists(ctx context.Context, caller propose.C
 }
 
 // toList returns the list that replaces old, and the entries of the report that were skipped.
-func (r InUseReport) toList(old InUseList) (list InUseList, skipped []string) {
+func (r InUseReport) toList(old InUseList) (list InUseList, skipped []Reference) {
 	// Images that are already listed stay, so that narrowing a grant doesn't lead to the deletion of running images.
 	wasListed := make(map[Reference]bool)
 	for _, ref := range old.References() {
@@ -186,16 +205,11 @@ func (r InUseReport) toList(old InUseList) (list InUseList, skipped []string) {
 
 	list = InUseList{Name: r.Name, Reported: r.Time, Owner: r.Owner, AdminOnly: r.Owner == ""}
 	isListed := make(map[Reference]bool)
-	for _, text := range r.Images {
-		ref, err := parseReference(text)
-		if err != nil {
-			skipped = append(skipped, text)
-			continue
-		}
-
+	for _, reported := range r.Images {
+		ref := reported
 		ref.Repo = r.Resolve(ref.Repo)
 		if !r.MayReport(ref.Repo) && !wasListed[ref] {
-			skipped = append(skipped, text)
+			skipped = append(skipped, reported)
 		} else if !isListed[ref] {
 			isListed[ref] = true
 			list.Add(ref)

@@ -2,8 +2,6 @@ package images
 
 import (
 	"context"
-	"errors"
-	"strings"
 
 	"github.com/opencontainers/go-digest"
 
@@ -31,6 +29,18 @@ type Reference struct {
 	Digest digest.Digest
 }
 
+// ReferencesIn returns one Reference for the tag of a valid name, and one for its digest, as far as it has them.
+func ReferencesIn(repo oci.Repo, name oci.Reference) []Reference {
+	var refs []Reference
+	if name.Tag != "" {
+		refs = append(refs, Reference{Repo: repo, Tag: oci.Tag(name.Tag)})
+	}
+	if name.Digest != "" {
+		refs = append(refs, Reference{Repo: repo, Digest: digest.Digest(name.Digest)})
+	}
+	return refs
+}
+
 // String returns REPOSITORY:TAG or REPOSITORY@DIGEST.
 func (r Reference) String() string {
 	if r.Tag != "" {
@@ -48,20 +58,6 @@ func (r Reference) digestIn(state *fsm.State) (digest.Digest, error) {
 
 	info, err := state.StatManifest(r.Repo, r.Digest)
 	return info.Digest, err
-}
-
-// parseReference parses REPOSITORY:TAG or REPOSITORY@DIGEST.
-func parseReference(text string) (Reference, error) {
-	if name, digestText, ok := strings.Cut(text, "@"); ok {
-		repo, repoErr := oci.ParseRepo(name)
-		d, digestErr := oci.ParseDigest(digestText)
-		return Reference{Repo: repo, Digest: d}, errors.Join(repoErr, digestErr)
-	}
-
-	name, tagText, _ := strings.Cut(text, ":")
-	repo, repoErr := oci.ParseRepo(name)
-	tag, tagErr := oci.ParseTag(tagText)
-	return Reference{Repo: repo, Tag: tag}, errors.Join(repoErr, tagErr)
 }
 
 // Resolved describes the manifest that a Reference points to.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"pier/api/access/accounts"
 	"pier/api/access/httpguard"
@@ -119,7 +118,17 @@ func (u inUse) parseReport(s *httpguard.Session, in client.InUseRequest) (images
 	}
 	s.Request.Object.Target = report.Name
 
-	report.Images = slices.Concat(in.Images, u.localNames(s, in.External))
+	own, err := u.parseImages(s, in.Images)
+	if err != nil {
+		return images.InUseReport{}, err
+	}
+
+	external, err := u.parseExternal(s, in.External)
+	if err != nil {
+		return images.InUseReport{}, err
+	}
+
+	report.Images = slices.Concat(own, external)
 	if len(report.Images) > images.MaxInUse {
 		return images.InUseReport{}, images.ErrListTooLarge
 	}
@@ -156,38 +165,95 @@ func (u inUse) test(_ context.Context, s *httpguard.Session, in client.InUseRequ
 	return response, nil
 }
 
-func (u inUse) describeReported(list images.InUseList, skipped []string) client.InUseList {
+func (u inUse) describeReported(list images.InUseList, skipped []images.Reference) client.InUseList {
 	described := u.describe(list)
-	described.Missing = append(described.Missing, convertAll(skipped, apierr.OneLine)...)
+	described.Missing = append(described.Missing, convertAll(skipped, images.Reference.String)...)
 	return described
 }
 
-// localNames translates references with other hosts into the names that a pull through the mirror would use. A host
-// that no upstream serves may be another name of this registry, so its images count if they exist here. Keeping an
-// image too long is the safe error.
-func (u inUse) localNames(s *httpguard.Session, external []string) []string {
-	upstreams := u.mirror.Upstreams()
-
-	var names []string
-	for _, reference := range external {
-		host, name, _ := strings.Cut(reference, "/")
-		repoEnd := strings.IndexAny(name, ":@")
-		if repoEnd < 0 {
-			continue
-		}
-
-		repo, err := oci.ParseRepo(name[:repoEnd])
-		if err != nil {
-			continue
-		}
-
-		if mirrored, ok := upstreams.Resolve(host, repo); ok {
-			names = append(names, string(mirrored)+name[repoEnd:])
-		} else if !slices.Contains(publicRegistries, host) && s.MayReport(repo) && u.images.Catalog.Has(name) {
-			names = append(names, name)
-		}
+// parseImages parses the request's field images. Its references may begin with a host.
+func (u inUse) parseImages(s *httpguard.Session, entries []string) ([]images.Reference, error) {
+	isOwnHost, err := ownHosts(u.state, u.access)
+	if err != nil {
+		return nil, err
 	}
-	return names
+
+	var refs []images.Reference
+	for i, text := range entries {
+		name, err := parseInUse(text)
+		if err != nil {
+			return nil, refuseEntry("images", i, text, "REPOSITORY:TAG or REPOSITORY@DIGEST")
+		}
+
+		// A stored repository can begin with this registry's name, if that was once the name of an upstream.
+		local := localReferences(name, false)
+		if name.Host != "" && isOwnHost(name.Host) && !slices.ContainsFunc(local, u.images.Catalog.Has) {
+			local = localReferences(name, true)
+		}
+		if local == nil {
+			local = u.translate(s, name)
+		}
+		refs = append(refs, local...)
+	}
+	return refs, nil
+}
+
+// localReferences returns what a name stands for in this registry, or nil if it can't be the name of a local image.
+func localReferences(name oci.Reference, isOwnHost bool) []images.Reference {
+	local, isLocal := name.Local(isOwnHost)
+	if !isLocal {
+		return nil
+	}
+
+	repo, err := oci.ParseRepo(local.Path)
+	if err != nil {
+		return nil
+	}
+	return images.ReferencesIn(repo, local)
+}
+
+// parseExternal parses the request's field external.
+func (u inUse) parseExternal(s *httpguard.Session, entries []string) ([]images.Reference, error) {
+	var refs []images.Reference
+	for i, text := range entries {
+		name, err := parseInUse(text)
+		if err != nil || name.Host == "" {
+			return nil, refuseEntry("external", i, text, "HOST/REPOSITORY:TAG or HOST/REPOSITORY@DIGEST")
+		}
+
+		refs = append(refs, u.translate(s, name)...)
+	}
+	return refs, nil
+}
+
+// parseInUse parses a reference that must have a tag or a digest, because any word would pass for a name without them.
+func parseInUse(text string) (oci.Reference, error) {
+	name, err := oci.ParseReference(text)
+	if err == nil && name.Tag == "" && name.Digest == "" {
+		return oci.Reference{}, oci.ErrTagInvalid
+	}
+	return name, err
+}
+
+func refuseEntry(field string, index int, text, form string) error {
+	return invalidf("entry %d of %s, %.200q, is not of the form %s, so the old list stays in effect",
+		index+1, field, text, form)
+}
+
+// translate turns a reference with another host into the names that a pull through the mirror would use. A host that no
+// upstream serves may be another name of this registry, so its images count if they exist here. Keeping an image too
+// long is the safe error.
+func (u inUse) translate(s *httpguard.Session, name oci.Reference) []images.Reference {
+	repo := oci.Repo(name.Path)
+	if mirrored, ok := u.mirror.Upstreams().Resolve(name.Host, repo); ok {
+		return images.ReferencesIn(mirrored, name)
+	}
+	if slices.Contains(publicRegistries, name.Host) || !s.MayReport(repo) {
+		return nil
+	}
+
+	isMissing := func(ref images.Reference) bool { return !u.images.Catalog.Has(ref) }
+	return slices.DeleteFunc(images.ReferencesIn(repo, name), isMissing)
 }
 
 func (u inUse) remove(ctx context.Context, s *httpguard.Session, in client.NameRequest) (client.None, error) {

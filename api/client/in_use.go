@@ -11,8 +11,8 @@ const maxInUseRequest = 8 << 20
 type InUseRequest struct {
 	// Name identifies the list. It defaults to the caller's name, and only administrators may choose a different one.
 	Name string `json:"name,omitempty"`
-	// Images lists up to 50,000 references of the form `REPOSITORY:TAG` or `REPOSITORY@DIGEST`, without the registry's
-	// host.
+	// Images lists up to 50,000 references of the form `REPOSITORY:TAG`, `REPOSITORY@DIGEST` or
+	// `REPOSITORY:TAG@DIGEST`. They may begin with the registry's host.
 	Images []string `json:"images" api:"optional"`
 	// External lists references that begin with another registry's host, such as `docker.io/library/nginx:1`. Those
 	// that an upstream serves count as the mirrored image. The others count if this registry has an image of that
@@ -52,7 +52,8 @@ var (
 	ListInUse = Call[None, []InUseList]{Path: "/in-use", Right: AdminUnlessOpen, Read: true}
 
 	// SetInUse creates or replaces an in-use list. Retention policies keep the listed images until the list is replaced
-	// or removed, or its owner is removed.
+	// or removed, or its owner is removed. The call fails and keeps the old list if an entry isn't a reference with a tag
+	// or a digest, or if the old list protects images and the new one would protect none.
 	SetInUse = Call[InUseRequest, InUseList]{
 		Path: "/in-use/set", Right: MayReport, Target: InUseRequest.target, MaxBytes: maxInUseRequest,
 	}

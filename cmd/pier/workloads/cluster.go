@@ -41,16 +41,16 @@ type Cluster struct {
 
 // Read returns the images that the workloads in all namespaces refer to. It fails outside a Kubernetes pod, and if it
 // can't list all Pods, ReplicaSets, ControllerRevisions, CronJobs and Jobs.
-func (c Cluster) Read(ctx context.Context) (Images, error) {
+func (c Cluster) Read(ctx context.Context) (List, error) {
 	if c.Host == "" || c.Port == "" {
-		return nil, errors.New("not running in a Kubernetes pod: " +
+		return List{}, errors.New("not running in a Kubernetes pod: " +
 			"KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
 	}
 
 	ca, caErr := cafile.ReadCA(filepath.Join(c.AccountDir, "ca.crt"))
 	token, tokenErr := textfile.ReadSecret(filepath.Join(c.AccountDir, "token"))
 	if err := errors.Join(caErr, tokenErr); err != nil {
-		return nil, fmt.Errorf("the pod needs the token of a service account: %w", err)
+		return List{}, fmt.Errorf("the pod needs the token of a service account: %w", err)
 	}
 
 	roots := x509.NewCertPool()
@@ -64,10 +64,10 @@ func (c Cluster) Read(ctx context.Context) (Images, error) {
 		token:  token,
 	}
 
-	images := Images{}
+	images := newList()
 	for _, path := range resources {
 		if err := server.list(ctx, path, images); err != nil {
-			return nil, fmt.Errorf("list %s: %w", path, err)
+			return List{}, fmt.Errorf("list %s: %w", path, err)
 		}
 	}
 
@@ -81,7 +81,7 @@ type apiServer struct {
 }
 
 // list reads all pages of the resource at path, and adds the images that they mention to images.
-func (s apiServer) list(ctx context.Context, path string, images Images) error {
+func (s apiServer) list(ctx context.Context, path string, images List) error {
 	continueToken := ""
 	for range maxPages {
 		next, err := s.page(ctx, path, continueToken, images)
@@ -99,7 +99,7 @@ func (s apiServer) list(ctx context.Context, path string, images Images) error {
 }
 
 // page reads one page of a resource into images. It returns the continue token of the next page, or "" after the last.
-func (s apiServer) page(ctx context.Context, path, continueToken string, images Images) (next string, err error) {
+func (s apiServer) page(ctx context.Context, path, continueToken string, images List) (next string, err error) {
 	query := url.Values{"limit": {"500"}, "continue": {continueToken}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.url+path+"?"+query.Encode(), nil)
 	if err != nil {
@@ -116,7 +116,7 @@ func (s apiServer) page(ctx context.Context, path, continueToken string, images 
 
 	switch resp.StatusCode {
 	case http.StatusOK:
-		return images.readJSON(resp.Body)
+		return images.readJSON("the response", resp.Body)
 	case http.StatusForbidden:
 		return "", errors.New("the service account needs a ClusterRole that allows it to list this resource")
 	default:

@@ -1,7 +1,8 @@
 // Package docker tests Pier with a real Docker engine. It covers `pier dev` and the commands that it prints, a
 // registry in a single container, and this repository's docker-compose.yml with both major versions of Compose. The
 // Compose tests start nodes in any order, with and without an existing image, kill and restart them, and change their
-// addresses. closed_test.go checks that each way of installing Pier refuses strangers. Start reading in single_test.go.
+// addresses. closed_test.go checks that each way of installing Pier refuses strangers, and in_use_test.go that the
+// manual's report protects running containers. Start reading in single_test.go.
 // The subpackage clients tests other registry clients.
 //
 // The tests have the build tag e2e, so that `go test ./...` needs nothing but Go. They need:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"pier/api"
 	"pier/api/client"
 	"pier/fsm"
 	"pier/images"
@@ -32,10 +33,10 @@ func TestInUseReportsRecordOnlyPermittedImages(t *testing.T) {
 			return f.Do("POST", client.Prefix+client.SetInUse.Path, body, login)
 		}
 		prod := f.As("prod")
-		got := apitest.Decode[client.InUseList](f, report(prod, "", "team/app:1", "team/app:2", "secret/app:1", "Typo"))
+		got := apitest.Decode[client.InUseList](f, report(prod, "", "team/app:1", "team/app:2", "secret/app:1"))
 		if got.Name != "prod" || !slices.Equal(got.Images, []string{"team/app:1"}) ||
-			!slices.Equal(got.Missing, []string{"team/app:2", "secret/app:1", "Typo"}) {
-			t.Errorf("in-use list = %+v, want the list prod with team/app:1, and the other three images missing", got)
+			!slices.Equal(got.Missing, []string{"team/app:2", "secret/app:1"}) {
+			t.Errorf("in-use list = %+v, want the list prod with team/app:1, and the other two images missing", got)
 		}
 
 		var large []string
@@ -128,13 +129,62 @@ func TestInUseListsIncludeImagesOfUpstreams(t *testing.T) {
 		f.User("root")
 		f.AddUpstream("docker.io", client.UpstreamSettings{"offline": "true"})
 
-		external := []string{"docker.io/library/nginx:1", "index.docker.io/team/app:2", "quay.io/db:3", "docker.io/X:4"}
+		external := []string{"docker.io/library/nginx:1", "index.docker.io/team/app:2", "quay.io/db:3"}
 		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", External: external}), 200, "")
 
 		const want = "[docker.io/library/nginx:1 docker.io/team/app:2]"
 		lists, err := images.InUseLists(f.Nodes[0].State.State)
 		if err != nil || len(lists) != 1 || fmt.Sprint(lists[0].References()) != want {
 			t.Errorf("in-use lists = %v, %v, want one with %s", lists, err, want)
+		}
+	})
+}
+
+func TestInUseCallsRefuseWhatIsNoListOfImages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, nil)
+		f.PushImage(f.Nodes[0], "team/app", "1", "")
+		f.User("root")
+		f.AddUpstream("docker.io", client.UpstreamSettings{"offline": "true"})
+		f.Want(f.Admin(client.SetInUse.Path, client.InUseRequest{Name: "prod", Images: []string{"team/app:1"}}), 200, "")
+
+		for message, request := range map[string]client.InUseRequest{
+			`entry 2 of images, \"NAME:latest\"`:  {Images: []string{"team/app:2", "NAME:latest"}},
+			`entry 1 of images, \"connection\"`:   {Images: []string{"connection", "refused"}},
+			`entry 1 of images, \"\\ufeffteam`:    {Images: []string{"\ufeffteam/app:1"}},
+			`entry 1 of external, \"nginx:1\"`:    {External: []string{"nginx:1"}},
+			`entry 1 of external, \"docker.io/X:`: {External: []string{"docker.io/X:1"}},
+
+			"none of the list's images, such as docker.io/library/denied": {External: []string{"docker.io/denied:latest"}},
+		} {
+			request.Name = "prod"
+			for _, path := range []string{client.SetInUse.Path, client.TestInUse.Path} {
+				if got := f.Want(f.Admin(path, request), 400, "INVALID"); !strings.Contains(string(got.Content), message) {
+					t.Errorf("POST %s with %+v = %s, want a message with %s", path, request, got.Content, message)
+				}
+			}
+		}
+
+		lists, err := images.InUseLists(f.Nodes[0].State.State)
+		if err != nil || len(lists) != 1 || fmt.Sprint(lists[0].References()) != "[team/app:1]" {
+			t.Errorf("in-use lists after the refused reports = %v, %v, want one with team/app:1", lists, err)
+		}
+	})
+}
+
+func TestInUseCallsAcceptFullReferences(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		f := apitest.WithAccess(t, 1, func(c *api.Config) { c.Access.PublicURL = "https://registry.lan" })
+		f.User("root")
+		d := digest.FromString("running").String()
+
+		request := client.InUseRequest{Name: "prod", Images: []string{
+			"registry.lan/a:1@" + d, "registry.lan:443/docker.io/b:1", "docker.io/c:1", "[2001:db8::1]:5000/other:1",
+		}}
+		got := apitest.Decode[client.InUseList](f, f.Want(f.Admin(client.SetInUse.Path, request), 200, ""))
+
+		if want := []string{"a:1", "docker.io/b:1", "docker.io/c:1", "a@" + d}; !slices.Equal(got.Missing, want) {
+			t.Errorf("the list has the entries %v, want %v", got.Missing, want)
 		}
 	})
 }

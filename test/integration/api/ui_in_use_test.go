@@ -40,7 +40,7 @@ func TestRemovingAnAccountWarnsAboutItsList(t *testing.T) {
 			Name:      "alice",
 			Owner:     "alice",
 			Time:      time.Now(),
-			Images:    []string{"team/app:1"},
+			Images:    []images.Reference{{Repo: "team/app", Tag: "1"}},
 			Resolve:   func(repo oci.Repo) oci.Repo { return repo },
 			MayReport: func(oci.Repo) bool { return true },
 		})

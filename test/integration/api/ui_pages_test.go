@@ -116,6 +116,9 @@ func TestPagesListSearchAndDescribeImages(t *testing.T) {
 		} {
 			f.WantHeader(f.Do("GET", "/?q="+url.QueryEscape(pasted), nil), "Location: "+to)
 		}
+		for _, foreign := range []string{"old.lan:5000/team/app:1.1", "https://old.lan/team/app@" + d.String()} {
+			f.Want(f.Do("GET", "/?q="+url.QueryEscape(foreign), nil), 200, "")
+		}
 	})
 }
 

@@ -83,13 +83,19 @@ func TestRetentionKeepsImagesInUse(t *testing.T) {
 
 // reportInUse replaces the list "prod" for a client that may report everything but the repository "secret". It returns
 // the entries that were skipped.
-func reportInUse(t testing.TB, n *apitest.Node, running ...string) []string {
+func reportInUse(t testing.TB, n *apitest.Node, running ...string) []images.Reference {
 	t.Helper()
+
+	var refs []images.Reference
+	for _, text := range running {
+		name := oci.SplitReference(text)
+		refs = append(refs, images.ReferencesIn(oci.Repo(name.Name()), name)...)
+	}
 
 	_, skipped, err := n.Images.Repositories.ReportInUse(t.Context(), propose.Internal("prod"), images.InUseReport{
 		Name:      "prod",
 		Time:      time.Now(),
-		Images:    running,
+		Images:    refs,
 		Resolve:   func(repo oci.Repo) oci.Repo { return repo },
 		Owner:     "prod",
 		MayReport: func(repo oci.Repo) bool { return repo != "secret" },

@@ -119,8 +119,8 @@ func TestCollectSparesImagesInUse(t *testing.T) {
 		r.Must(days, err)
 		r.expectEqual(days[0].Largest, "app")
 
-		skipped := reportInUse(r, r.Nodes[0], "app@"+replaced.String(), "secret:1", "?")
-		r.expectEqual(skipped, "[secret:1 ?]")
+		skipped := reportInUse(r, r.Nodes[0], "app@"+replaced.String(), "secret:1")
+		r.expectEqual(skipped, "[secret:1]")
 		r.Must(r.repos.Collect(ctx, r.caller, "", images.CollectUnreferenced, images.Step{}))
 		r.expectEqual(r.all.Inspector.Has("app", replaced), true)
 

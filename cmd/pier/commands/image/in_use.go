@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -25,7 +26,7 @@ func newInUse() *cobra.Command {
 	s := &cli.Session{}
 
 	return s.Group("in-use", "Report running images, so that retention policies keep them",
-		"  kubectl get pods -A -o json | pier image in-use set\n  pier image in-use ls",
+		"  pier image in-use set < running.json\n  pier image in-use ls",
 		newInUseSet(s), newInUseList(s), newInUseRemove(s))
 }
 
@@ -52,10 +53,13 @@ func newInUseSet(s *cli.Session) *cobra.Command {
 		Long: "The command reads either the JSON output of kubectl or one image name per line from standard input.\n" +
 			"An image counts if you have the report permission on it. An image with an unknown host counts if this\n" +
 			"registry has an image of that name.\n\n" +
-			"A list never expires. If the new list is empty, incomplete or too large, it is rejected and the\n" +
-			"previous list remains in effect.",
-		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs,jobs -A -o json | pier image in-use set\n" +
-			"  docker ps --format '{{.Image}}' | pier image in-use set\n  pier image in-use set --in-cluster",
+			"A list never expires. If the new list is empty, incomplete or too large, or isn't a list of images,\n" +
+			"it is rejected and the previous list remains in effect.\n\n" +
+			"Write the list to a file first, because a pipe also passes on the output of a command that fails\n" +
+			"halfway. `docker ps` leaves out digests, so for Docker, Podman and crictl use the commands in the\n" +
+			"guide \"Protect images that are in use\".",
+		Example: "  kubectl get pods,replicasets,controllerrevisions,cronjobs,jobs -A -o json > running.json &&\n" +
+			"    pier image in-use set < running.json\n  pier image in-use set --in-cluster",
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			return setInUse(s, name, hosts, inCluster)
@@ -73,12 +77,17 @@ func newInUseSet(s *cli.Session) *cobra.Command {
 }
 
 func setInUse(s *cli.Session, name string, hosts []string, inCluster bool) error {
-	running, err := readWorkloads(s.Cmd, inCluster)
-	if err != nil {
-		return err
+	if _, ok := cli.Terminal(s.Cmd); ok && !inCluster {
+		return cli.UsageError("pass the list of images on standard input, as in `pier image in-use set < running.json`")
 	}
 
-	request, err := splitByHost(s, running, hosts)
+	running, err := readWorkloads(s.Cmd, inCluster)
+	if err != nil {
+		return fmt.Errorf("%w; the old list stays in effect", err)
+	}
+	warnAboutUntraced(s, running)
+
+	request, err := splitByHost(s, running.Images, hosts)
 	if err != nil {
 		return err
 	}
@@ -109,6 +118,17 @@ func setInUse(s *cli.Session, name string, hosts []string, inCluster bool) error
 	})
 }
 
+// warnAboutUntraced names the entries of a list that can't be traced to an image in a registry.
+func warnAboutUntraced(s *cli.Session, running workloads.List) {
+	if ids := slices.Sorted(maps.Keys(running.IDs)); len(ids) > 0 {
+		s.Warn("an image ID protects nothing, so these images are kept only if the list also has their names: " +
+			firstNames(ids))
+	}
+	if names := slices.Sorted(maps.Keys(running.Invalid)); len(names) > 0 {
+		s.Warn("these names aren't valid image references, and are left out: " + firstNames(names))
+	}
+}
+
 func printReleased(w io.Writer, released []string) {
 	for _, name := range released {
 		fmt.Fprintln(w, "no longer in use:", name)
@@ -130,7 +150,7 @@ func printInUseSummary(w io.Writer, l client.InUseList) {
 }
 
 // readWorkloads returns the running images, either from the Kubernetes API server or from standard input.
-func readWorkloads(cmd *cobra.Command, inCluster bool) (workloads.Images, error) {
+func readWorkloads(cmd *cobra.Command, inCluster bool) (workloads.List, error) {
 	if inCluster {
 		cluster := workloads.Cluster{
 			Host:       os.Getenv("KUBERNETES_SERVICE_HOST"),
@@ -140,18 +160,13 @@ func readWorkloads(cmd *cobra.Command, inCluster bool) (workloads.Images, error)
 		return cluster.Read(cmd.Context())
 	}
 
-	if _, ok := cli.Terminal(cmd); ok {
-		return nil, cli.UsageError("pipe the list of images to standard input, " +
-			"as in `kubectl get pods -A -o json | pier image in-use set`")
-	}
-
 	return workloads.Read(cmd.InOrStdin())
 }
 
 // splitByHost builds a report that separates the images with this registry's host from the others. aliases lists
 // additional host names of this registry.
 func splitByHost(
-	s *cli.Session, all workloads.Images, aliases []string,
+	s *cli.Session, all map[workloads.Image]bool, aliases []string,
 ) (client.InUseRequest, error) {
 	if len(all) == 0 {
 		return client.InUseRequest{}, errors.New("the input has no image name, so the old list stays in effect")
