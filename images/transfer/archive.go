@@ -11,6 +11,9 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
+
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
 // maxArchiveFiles bounds the number of files and links in an archive, for exports as well as imports. Each of them
@@ -33,6 +36,11 @@ type archive struct {
 	size    int64
 	entries map[fingerprint]entry
 	links   map[fingerprint]fingerprint
+
+	// root is the folder that paths are relative to. It is empty for the top of the archive.
+	root string
+	// layouts holds up to two folders that have the list of an OCI layout or a `docker save` archive.
+	layouts []string
 }
 
 func keyOf(name string) fingerprint {
@@ -55,7 +63,33 @@ func readArchive(content io.ReaderAt, size int64) (*archive, error) {
 	if err := a.eachHeader(a.add); err != nil {
 		return nil, err
 	}
+
+	// `tar cf web.tar web/` puts everything into a folder.
+	if len(a.layouts) == 1 && !exists(a, v1.ImageIndexFile) && !exists(a, dockerListFile) {
+		a.root = a.layouts[0]
+	}
 	return a, nil
+}
+
+// noteLayout records the folder of a file that lists images.
+func (a *archive) noteLayout(name string) {
+	isList := path.Base(name) == v1.ImageIndexFile || path.Base(name) == dockerListFile
+	if isList && len(a.layouts) < 2 && !slices.Contains(a.layouts, path.Dir(name)) {
+		a.layouts = append(a.layouts, path.Dir(name))
+	}
+}
+
+// explainFormat says why the archive has no list of images that could be read.
+func (a *archive) explainFormat() error {
+	switch {
+	case len(a.layouts) > 1:
+		return fmt.Errorf("the archive has images in several folders, such as %.200q and %.200q; "+
+			"unpack it, and import the directories", a.layouts[0], a.layouts[1])
+	case exists(a, v1.ImageLayoutFile):
+		return errTruncated
+	}
+	return errors.New("the archive is truncated, or is not a bundle, an OCI layout or a `docker save` archive; " +
+		"if it holds the storage of a registry, unpack it, and import the directory")
 }
 
 // eachHeader calls visit with each header, and with the offset of the content that follows the header.
@@ -106,6 +140,8 @@ func (a *archive) add(header *tar.Header, offset int64) error {
 		return fmt.Errorf("the archive has more than %d files; unpack it, and import the directory", maxArchiveFiles)
 	}
 
+	a.noteLayout(name)
+
 	// As with tar itself, a later entry replaces an earlier one with the same path.
 	key := keyOf(name)
 	if target == "" {
@@ -120,7 +156,7 @@ func (a *archive) add(header *tar.Header, offset int64) error {
 
 // open opens a file, following at most one link.
 func (a *archive) open(name string) (file, error) {
-	key := keyOf(name)
+	key := keyOf(path.Join(a.root, name))
 	if target, isLink := a.links[key]; isLink {
 		key = target
 	}
@@ -137,7 +173,7 @@ func (a *archive) open(name string) (file, error) {
 func (a *archive) eachFile(dir string, visit func(name string) error) error {
 	return a.eachHeader(func(header *tar.Header, _ int64) error {
 		parent, name := path.Split(path.Clean(header.Name))
-		if parent != dir+"/" {
+		if parent != path.Join(a.root, dir)+"/" {
 			return nil
 		}
 		return visit(name)

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+	v1 "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"pier/internal/model"
 	"pier/test/kit/diff"
@@ -232,5 +233,52 @@ func TestMalformedListsAreRefused(t *testing.T) {
 		if err := decodeList(strings.NewReader(text), int64(len(text)), new(index).decode); err == nil {
 			t.Errorf("the malformed list %q was accepted, want an error", text)
 		}
+	}
+}
+
+// detectIn packs a layout with the image app:1 into each of the folders, and opens the resulting archive.
+func detectIn(t *testing.T, folders ...string) (Opened, error) {
+	manifest := `{"schemaVersion":2,"config":{"digest":"` + digest.FromString("{}").String() + `","size":2}}`
+	d := digest.FromString(manifest)
+	index := `{"manifests":[{"digest":"` + d.String() + `","annotations":{"io.containerd.image.name":"app:1"}}]}`
+
+	var packed bytes.Buffer
+	w := tar.NewWriter(&packed)
+	for _, folder := range folders {
+		for name, content := range map[string]string{v1.ImageIndexFile: index, blobPath("", d): manifest} {
+			must(t, w.WriteHeader(&tar.Header{Name: folder + name, Size: int64(len(content))}))
+			_, err := io.WriteString(w, content)
+			must(t, err)
+		}
+	}
+	must(t, w.Close())
+
+	a, err := readArchive(bytes.NewReader(packed.Bytes()), int64(packed.Len()))
+	must(t, err)
+
+	blobs := 0
+	must(t, a.eachFile("blobs/sha256", func(string) error { blobs++; return nil }))
+
+	source, err := detect(t.Context(), a, OpenOptions{})
+	if err == nil && (blobs != 1 || !exists(a, blobPath("", d))) {
+		t.Errorf("the layout in %q lists %d blobs, want only the manifest, and that it can be opened", folders, blobs)
+	}
+	return source, err
+}
+
+func TestLayoutMayBeInAFolderOfTheArchive(t *testing.T) {
+	for _, folders := range [][]string{{""}, {"web/"}, {"./home/ci/web/"}, {"copy/", ""}} {
+		source, err := detectIn(t, folders...)
+		if err != nil {
+			t.Fatalf("opening an archive with layouts in %q: %v", folders, err)
+		}
+
+		if images, err := source.Images(t.Context(), "app"); err != nil || len(images) != 1 || images[0].Tag != "1" {
+			t.Errorf("the images of app with layouts in %q = %+v, %v, want the tag 1", folders, images, err)
+		}
+	}
+
+	if _, err := detectIn(t, "web/", "db/"); err == nil || !strings.Contains(err.Error(), `such as "web" and "db"`) {
+		t.Errorf("opening an archive with two layouts = %v, want an error that names both folders", err)
 	}
 }

@@ -97,8 +97,6 @@ func openFiles(ctx context.Context, name string) (files, error) {
 
 // detect recognizes the format of a directory or an archive by its files, and returns the matching Source.
 func detect(ctx context.Context, in files, o OpenOptions) (Opened, error) {
-	dir, isDir := in.(directory)
-
 	switch {
 	case exists(in, v1.ImageIndexFile) && exists(in, listFile):
 		return openBundle(in)
@@ -106,12 +104,13 @@ func detect(ctx context.Context, in files, o OpenOptions) (Opened, error) {
 		return openLayout(ctx, in, o.FullNames)
 	case exists(in, dockerListFile):
 		return openDockerArchive(ctx, in, o.FullNames)
-	case !isDir && exists(in, v1.ImageLayoutFile):
-		return nil, errTruncated
-	case !isDir:
-		return nil, errors.New("the archive is truncated, or is not a bundle, an OCI layout or a `docker save` archive")
 	}
 
+	if a, isArchive := in.(*archive); isArchive {
+		return nil, a.explainFormat()
+	}
+
+	dir, _ := in.(directory)
 	if source, ok := openDistribution(dir); ok {
 		return source, nil
 	}
