@@ -138,6 +138,8 @@ func countFindings(summary report.Summary) *client.ImageFindings {
 		Scanned:    summary.Scanned,
 		Unreadable: len(summary.Unreadable) + len(summary.Pending),
 		Omitted:    summary.OmittedCount(),
+
+		UnreadableSBOMs: len(summary.UnreadableSBOMs),
 	}
 
 	if failure := summary.Failure; failure != nil {

@@ -78,6 +78,8 @@ type ImageFindings struct {
 	Failure string `json:"failure,omitempty"`
 	// Unreadable is the number of reports that are malformed, too large, unavailable or in an unknown format.
 	Unreadable int `json:"unreadable,omitempty"`
+	// UnreadableSBOMs is the number of SBOMs in SPDX or Syft's format that can't be read. They don't affect the verdict.
+	UnreadableSBOMs int `json:"unreadable_sboms,omitempty"`
 	// Omitted is the least number of reports that were left out because the image has too many.
 	Omitted int `json:"omitted,omitempty"`
 }

@@ -101,6 +101,8 @@ func reportsOf(repo oci.Repo, summary report.Summary) *html.Reports {
 		Unreadable: len(summary.Unreadable),
 		Omitted:    summary.OmittedCount(),
 		Dismissed:  html.Rows[html.Vulnerability]{Total: len(summary.Dismissed)},
+
+		UnreadableSBOMs: len(summary.UnreadableSBOMs),
 	}
 	if len(summary.Unreadable) > 0 {
 		view.Invalid = summary.Unreadable[0].String()

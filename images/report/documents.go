@@ -387,6 +387,7 @@ func (s *subject) addError(a attachment, layer oci.Descriptor, err error) {
 	case errors.Is(err, ErrPending) && !isMissing:
 		s.found.Pending = append(s.found.Pending, a.Digest)
 	case s.isOnlySBOM(a, layer, err):
+		s.found.UnreadableSBOMs = union(s.found.UnreadableSBOMs, []digest.Digest{a.Digest})
 	case errors.Is(err, ErrInvalid) || a.mayBeReport(layer):
 		s.found.Unreadable = append(s.found.Unreadable, a.Digest)
 	}

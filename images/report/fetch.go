@@ -216,15 +216,17 @@ func (r *reading) parse(src source, elements int, memory int64) parsed {
 	return result
 }
 
-// content reads a whole blob. It verifies the digest, so that the result of parsing a damaged replica is never cached.
+// content reads a whole blob with readText, which leaves the archive of a chart unchanged. It verifies the digest, so
+// that the result of parsing a damaged replica is never cached.
 func (r *reading) content(src source) (data []byte, err error) {
 	err = r.withBlob(src, func(blob io.Reader) error {
-		data = make([]byte, src.blob.Size)
-		if _, err := io.ReadFull(blob, data); err != nil {
+		verifier := src.blob.Digest.Verifier()
+		data, err = readText(io.TeeReader(blob, verifier), src.blob.Size)
+		if err != nil {
 			return err
 		}
 
-		if src.blob.Digest.Algorithm().FromBytes(data) != src.blob.Digest {
+		if !verifier.Verified() {
 			return oci.ErrDigestInvalid
 		}
 		return nil

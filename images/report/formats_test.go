@@ -1,13 +1,16 @@
 package report
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
 
 	"pier/test/kit/diff"
+	"pier/test/kit/saved"
 )
 
 // These documents are written by hand, to cover what the recorded output of the scanners lacks.
@@ -243,3 +246,22 @@ func FuzzTrivy(f *testing.F) { fuzz(f, Parse, trivySample) }
 func FuzzOpenVEX(f *testing.F) { fuzz(f, Parse, openVEXSample, oldOpenVEXSample) }
 
 func FuzzCycloneDXVEX(f *testing.F) { fuzz(f, Parse, cycloneDXVEXSample) }
+
+func TestDocumentsAreReadInEverySavedForm(t *testing.T) {
+	for _, document := range []string{
+		grypeSample, trivySample, trivySARIF, openVEXSample, cycloneDXVEXSample, spdx3Sample,
+		file(t, "syft.spdx.json"), file(t, "grype.cdx.json"), file(t, "cosign.bundle.json"),
+	} {
+		want := parseSample(t, document)
+		for _, form := range saved.Forms(document) {
+			if got, err := Parse(form.Data); err != nil || !reflect.DeepEqual(got, want) {
+				t.Errorf("Parse(%.40q) in the form %s = %+v, %v, want %+v", document, form.Name, got, err, want)
+			}
+		}
+	}
+
+	quoted, _ := json.Marshal("\ufeff" + spdx3Sample)
+	if got := parseSample(t, statement("spdx", string(quoted))); len(got.Packages) == 0 {
+		t.Errorf("an attested SBOM with a byte order mark = %+v, want its packages", got)
+	}
+}

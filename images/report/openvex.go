@@ -8,9 +8,11 @@ import (
 	"strings"
 )
 
+// openVEXContext is how the context of an OpenVEX document begins.
+const openVEXContext = "https://openvex.dev/ns"
+
 // openVEX holds the fields that Pier reads from an OpenVEX document, version 0.0.1 or 0.2 (github.com/openvex/spec).
 type openVEX struct {
-	Context     string              `json:"@context"`
 	DocumentID  string              `json:"@id"`
 	Author      string              `json:"author"`
 	Timestamp   string              `json:"timestamp"`
@@ -74,8 +76,6 @@ func (v *openVEXValue[T]) fields() T {
 }
 
 var openVEXStatuses = []Status{StatusNotAffected, StatusAffected, StatusFixed, StatusUnderInvestigation}
-
-func (d openVEX) isOpenVEX() bool { return strings.HasPrefix(d.Context, "https://openvex.dev/ns") }
 
 // report converts the document to a Report. One malformed statement makes the whole document invalid, because that
 // statement may have been meant to withdraw another.

@@ -5,10 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"unicode/utf8"
 
 	"pier/internal/jsonlimit"
+	"pier/internal/textfile"
 )
 
 const (
@@ -26,10 +28,14 @@ const (
 type document struct {
 	cycloneDX
 	spdx
+	spdx3
 	sarif
 	grypeJSON
 	trivyJSON
 	openVEX
+
+	// Context is set in OpenVEX and in SPDX 3, where it may be a list.
+	Context json.RawMessage `json:"@context"`
 
 	// Payload is set in a DSSE envelope.
 	Payload []byte `json:"payload"`
@@ -50,12 +56,32 @@ type document struct {
 	} `json:"scanner"`
 }
 
-// Parse parses a JSON document: CycloneDX, SPDX, SARIF, OpenVEX, SLSA provenance, or the native output of Grype or
-// Trivy. It unwraps in-toto statements, DSSE envelopes and Sigstore bundles, without verifying their signatures. It
-// returns ErrFormat for any other format, and ErrInvalid if the document is malformed or too large.
-func Parse(data []byte) (*Report, error) { return parseWithin(data, maxElements) }
+// Parse parses a JSON document: CycloneDX, SPDX 2 or 3, SARIF, OpenVEX, SLSA provenance, or the native output of Grype
+// or Trivy. It may have a byte order mark, or be in UTF-16. Parse unwraps in-toto statements, DSSE envelopes and
+// Sigstore bundles, without verifying their signatures. It returns ErrFormat for any other format, and ErrInvalid if
+// the document is malformed or too large.
+func Parse(data []byte) (*Report, error) {
+	if len(data) > MaxSize {
+		return nil, errTooLarge
+	}
 
-// parseWithin is like Parse, but returns errElements if the document has more than the given number of array elements.
+	text, err := readText(bytes.NewReader(data), int64(len(data)))
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	return parseWithin(text, maxElements)
+}
+
+// readText reads a document of the given size in bytes, and converts it to UTF-8 on the way, so that it is in memory
+// only once.
+func readText(r io.Reader, size int64) ([]byte, error) {
+	text := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+	_, err := text.ReadFrom(textfile.NewReader(io.LimitReader(r, size)))
+	return text.Bytes(), err
+}
+
+// parseWithin is like Parse for the result of readText. It returns errElements if the document has more than the given
+// number of array elements.
 func parseWithin(data []byte, elements int) (*Report, error) {
 	if len(data) > MaxSize {
 		return nil, errTooLarge
@@ -101,13 +127,15 @@ func (d *document) converter(wrappers, elements int) func() (*Report, error) {
 		return d.cycloneDX.report
 	case d.SPDXVersion != "":
 		return func() (*Report, error) { return d.spdx.report(), nil }
+	case len(d.Graph) > 0 && bytes.Contains(d.Context, []byte("spdx")):
+		return d.spdx3.report
 	case len(d.Runs) > 0:
 		return d.sarif.report
 	case d.isGrype():
 		return d.grypeJSON.report
 	case d.isTrivy():
 		return d.trivyJSON.report
-	case d.isOpenVEX():
+	case bytes.HasPrefix(unquote(d.Context), []byte(openVEXContext)):
 		return d.openVEX.report
 	case strings.HasPrefix(d.PredicateType, "https://slsa.dev/provenance/"):
 		return func() (*Report, error) { return parseProvenance(d.Predicate, elements) }
@@ -122,13 +150,13 @@ func (d *document) converter(wrappers, elements int) func() (*Report, error) {
 }
 
 // unquote returns the content of a JSON string, and any other value unchanged. `cosign attest --type spdx` stores its
-// predicate as a string, even if that is JSON.
+// predicate as a string, even if that is JSON, and with the byte order mark that the file may have had.
 func unquote(value []byte) []byte {
 	var text string
-	if value[0] != '"' || json.Unmarshal(value, &text) != nil {
+	if len(value) == 0 || value[0] != '"' || json.Unmarshal(value, &text) != nil {
 		return value
 	}
-	return []byte(text)
+	return []byte(textfile.Trim(text))
 }
 
 // decode is like json.Unmarshal, but bounds memory use by rejecting documents with too many elements or very long keys.

@@ -332,6 +332,10 @@ func (s *Search) count(ctx context.Context, repo oci.Repo, d digest.Digest, plat
 	summary := combineDocuments(platforms)
 	lacksList := len(platforms) == 0 || slices.ContainsFunc(platforms, lacksPackageList)
 
+	if s.query.mayNamePackage() {
+		summary.Unreadable = union(summary.Unreadable, summary.UnreadableSBOMs)
+	}
+
 	switch {
 	case summary.MayHaveScan() || !s.reader.inspector.Inspect(ctx, repo).IsArtifact(d):
 		s.Coverage.add(summary, lacksList && s.query.mayNamePackage())

@@ -85,6 +85,9 @@ type Summary struct {
 	// those with a document that is malformed, too large, not stored, or in an unknown format. Omitted lists those that
 	// were left out, wholly or in part, because of a limit.
 	Pending, Unreadable, Omitted []digest.Digest
+	// UnreadableSBOMs lists further attachments that can't be read, but can hold only packages. They leave a gap in a
+	// search for a package, and don't affect the verdict.
+	UnreadableSBOMs []digest.Digest
 	// Truncated reports that the image has too many attachments or platforms even to list them.
 	Truncated bool
 }
@@ -183,6 +186,7 @@ func (s *Summary) addDocumentsOf(other Summary) {
 
 	s.Pending = union(s.Pending, other.Pending)
 	s.Unreadable = union(s.Unreadable, other.Unreadable)
+	s.UnreadableSBOMs = union(s.UnreadableSBOMs, other.UnreadableSBOMs)
 	s.Omitted = union(s.Omitted, other.Omitted)
 	s.Truncated = s.Truncated || other.Truncated
 	s.addFailure(other.Failure)

@@ -88,6 +88,8 @@ type Reports struct {
 	// Unreadable counts the reports that can't be read, and Invalid is the digest of one of them.
 	Unreadable int
 	Invalid    string
+	// UnreadableSBOMs counts the further attachments that can't be read, but can hold only packages.
+	UnreadableSBOMs int
 	// Omitted counts the reports that were left out because of a limit.
 	Omitted int
 

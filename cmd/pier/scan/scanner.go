@@ -13,6 +13,7 @@ import (
 
 	"pier/images/report"
 	"pier/internal/shell"
+	"pier/internal/textfile"
 )
 
 // Tools lists the scanners that Installed supports, in order of preference.
@@ -150,7 +151,8 @@ func isEmptyScan(parsed *report.Report, data []byte) bool {
 	}
 
 	var bom struct{ Vulnerabilities []struct{} }
-	return json.Unmarshal(data, &bom) == nil && bom.Vulnerabilities != nil && len(bom.Vulnerabilities) == 0
+	err := json.NewDecoder(textfile.NewReader(bytes.NewReader(data))).Decode(&bom)
+	return err == nil && bom.Vulnerabilities != nil && len(bom.Vulnerabilities) == 0
 }
 
 // makeSBOM returns the SBOM of the image that has just been scanned, and whether it can stand in for the image. That

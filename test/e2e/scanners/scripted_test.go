@@ -18,6 +18,7 @@ import (
 	"pier/internal/model"
 	"pier/test/kit/harness"
 	"pier/test/kit/image"
+	"pier/test/kit/saved"
 	"pier/test/kit/tier"
 )
 
@@ -398,5 +399,16 @@ func TestScannerWarningsAreReportedOnceAndEscaped(t *testing.T) {
 
 	if len(warnings) != 20 || !strings.HasSuffix(warnings[0], `"old\x1b[2J"`) || !strings.HasSuffix(warnings[1], `"1"`) {
 		t.Errorf("warnings = %q, want 20, without duplicates and with control characters escaped", warnings)
+	}
+}
+
+func TestScannerOutputIsReadInEverySavedForm(t *testing.T) {
+	const clean = `{"bomFormat": "CycloneDX",
+		"vulnerabilities": []}`
+	s := newSite(t)
+	s.useRobot("scanner")
+
+	for _, form := range saved.Forms(clean) {
+		s.wantScanCounts(s.options("cat "+form.File(t, form.Name+".json")), tally{})
 	}
 }

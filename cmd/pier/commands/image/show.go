@@ -159,6 +159,9 @@ func describeFindings(findings client.ImageFindings) string {
 	if findings.Unreadable > 0 {
 		parts = append(parts, cli.Counted(findings.Unreadable, "report")+" couldn't be read")
 	}
+	if findings.UnreadableSBOMs > 0 {
+		parts = append(parts, cli.Counted(findings.UnreadableSBOMs, "SBOM")+" couldn't be read")
+	}
 	if findings.Omitted > 0 {
 		parts = append(parts, "at least "+cli.Counted(findings.Omitted, "report")+" left out")
 	}
