@@ -60,8 +60,10 @@ func (d spdx3) report() (*Report, error) {
 				continue // This entry describes the scanned image or directory itself.
 			}
 
-			license := cmp.Or(concluded[e.id()], declared[e.id()])
-			report.Packages = append(report.Packages, Package{shortLine(e.Name), shortLine(e.Version), license})
+			if name := shortLine(e.Name); name != "" {
+				license := cmp.Or(concluded[e.id()], declared[e.id()])
+				report.Packages = append(report.Packages, Package{Name: name, Version: shortLine(e.Version), License: license})
+			}
 		}
 	}
 	return report, nil

@@ -41,7 +41,7 @@ func newList() List {
 }
 
 // add adds an image ID, or a reference such as registry.lan/team/app:1@sha256:…, which gives one entry for its tag and
-// one for its digest. A reference without a host refers to Docker Hub. add returns the errors of oci.ParseReference.
+// one for its digest. A reference without a host refers to Docker Hub. add fails for any other text.
 func (l List) add(text string) error {
 	text = withoutRuntime(text)
 	if imageID.MatchString(text) {
