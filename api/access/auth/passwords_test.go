@@ -615,3 +615,19 @@ func TestFailureCountSurvivesAFloodOfOtherNames(t *testing.T) {
 		t.Errorf("correct guess after many wrong ones = %v, want a TooManyLoginsError", err)
 	}
 }
+
+// The library can compare a password with every hash that may be imported.
+func FuzzImportedHash(f *testing.F) {
+	f.Add("$2y$04$" + strings.Repeat("a", 53))
+
+	f.Fuzz(func(t *testing.T, hash string) {
+		if cost, _ := bcrypt.Cost([]byte(hash)); cost != bcrypt.MinCost || CheckHash([]byte(hash)) != nil {
+			return
+		}
+
+		err := bcrypt.CompareHashAndPassword([]byte(hash), []byte("a password"))
+		if err != nil && !errors.Is(err, bcrypt.ErrMismatchedHashAndPassword) {
+			t.Errorf("the hash %q is accepted, but unusable: %v", hash, err)
+		}
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"pier/api/client"
+	"pier/internal/textfile"
 )
 
 // Every ID token except the valid one is rejected, without a panic.
@@ -87,4 +88,22 @@ func BenchmarkForeignPassword(b *testing.B) {
 			b.Fatal("IssuerOf found an issuer in an ordinary password")
 		}
 	}
+}
+
+// A key set that a trust rule may have yields the same keys with and without a byte order mark.
+func FuzzKeySet(f *testing.F) {
+	f.Add(`{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "MDEyMzQ1Njc4OWFiY2RlZmdoaWprbG1ub3BxcnN0dXY"}]}`)
+
+	f.Fuzz(func(t *testing.T, text string) {
+		if checkKeys(text) != nil {
+			return
+		}
+
+		keys, _ := parseKeys(strings.NewReader(text))
+		marked := "\ufeff" + textfile.Trim(text)
+		again, err := parseKeys(strings.NewReader(marked))
+		if err != nil || checkKeys(marked) != nil || len(again) != len(keys) {
+			t.Errorf("%q has %d keys with a byte order mark (%v), want %d", text, len(again), err, len(keys))
+		}
+	})
 }

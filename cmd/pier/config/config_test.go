@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"pier/test/kit/saved"
 )
 
 var update = flag.Bool("update", false, "write the reference of the settings")
@@ -243,4 +246,29 @@ func TestServiceDataDirComesFromFileUnlessVariablesAreSet(t *testing.T) {
 			t.Errorf("ServiceDataDir(%s) with %s = %q, want %q", c.file, c.variable, got, c.want)
 		}
 	}
+}
+
+// The settings of a file keep their values when `pier init` writes them again.
+func FuzzFile(f *testing.F) {
+	for _, form := range saved.Forms("---\nname: 設計\ndata_dir: /srv/new dir\nhostnames: [a.lan, b.lan]\nreplicas: 010\n---") {
+		f.Add(form.Data)
+	}
+
+	f.Fuzz(func(t *testing.T, data []byte) {
+		values, err := FileValues(saved.Form{Data: data}.File(t, "pier.yaml"))
+		if err != nil {
+			return
+		}
+
+		cfg, err := values.Config()
+		if err != nil {
+			return
+		}
+
+		written, err := FileValues(saved.Form{Data: []byte(values.YAML())}.File(t, "pier.yaml"))
+		again, _ := written.Config()
+		if err != nil || !reflect.DeepEqual(again, cfg) {
+			t.Errorf("the settings %q were read back as %q, %v", values, written, err)
+		}
+	})
 }

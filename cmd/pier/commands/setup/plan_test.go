@@ -4,8 +4,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
+
+	"pier/test/kit/saved"
 )
 
 // setUpMirror configures the machine below root to pull from hub.example.org:5000 through one node.
@@ -112,4 +116,28 @@ func TestHostsFilesSuitAllVersionsAndKeepPushesFromPier(t *testing.T) {
 			t.Errorf("%+v: this file sends pushes or lookups of referrers to the wrong host:\n%s", c, file)
 		}
 	}
+}
+
+// A machine's registries.conf restricts the same registries however it was saved.
+func FuzzRegistriesConf(f *testing.F) {
+	f.Add("[[registry]]\nlocation = \"a.lan/\"\nblocked = true\n[registries.insecure]\nregistries = ['b.lan']")
+
+	f.Fuzz(func(t *testing.T, text string) {
+		forms := saved.Forms(text)
+		want, err := parseRegistriesConf(forms[0].Data)
+
+		// A string of several lines keeps its line endings.
+		hasLongString := strings.Contains(text, `"""`) || strings.Contains(text, "'''")
+		if err != nil || hasLongString || !utf8.ValidString(text) || strings.ContainsAny(text, "\r\ufeff") {
+			return
+		}
+
+		for _, form := range forms {
+			got, err := parseRegistriesConf(form.Data)
+			isSame := func(a, b registryTable) bool { return a.Prefix == b.Prefix && a.setting() == b.setting() }
+			if err != nil || !slices.EqualFunc(got, want, isSame) {
+				t.Errorf("%q in the form %s = %v, %v, want %v", text, form.Name, got, err, want)
+			}
+		}
+	})
 }
