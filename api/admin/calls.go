@@ -268,7 +268,7 @@ func CallFromPage[In, Out any](
 	a *Admin, info *request.Info, r *http.Request, call client.Call[In, Out], in In,
 ) (Out, error) {
 	if !call.Read {
-		if err := client.CleanSecrets(&in); err != nil {
+		if err := client.CleanRequest(&in); err != nil {
 			return *new(Out), invalid(err)
 		}
 	}

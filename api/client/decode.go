@@ -11,7 +11,9 @@ import (
 	"reflect"
 	"strings"
 	"time"
+	"unicode/utf8"
 
+	"pier/internal/textfile"
 	"pier/internal/units"
 )
 
@@ -29,6 +31,10 @@ type emptyFieldReceiver interface {
 // A text or a number that is null counts as empty, because that is how jq and Python write an unset variable. Any other
 // field that is null counts as omitted, because that is how generated clients write an unset list or pointer.
 func DecodeRequest(data []byte, in any) error {
+	// Decoding would replace such bytes, and so change a password or a name.
+	if !utf8.Valid(data) {
+		return textfile.File{Name: "the body", Text: string(data)}.Check()
+	}
 	if !json.Valid(data) {
 		return errors.New("the body must be one JSON object; send {} if the call has no fields")
 	}
@@ -36,7 +42,7 @@ func DecodeRequest(data []byte, in any) error {
 	if err := decodeStruct(data, reflect.ValueOf(in).Elem()); err != nil {
 		return err
 	}
-	return CleanSecrets(in)
+	return CleanRequest(in)
 }
 
 // DecodeQuery converts a URL's query to a JSON object, so that the server can decode it like a request body. It fails

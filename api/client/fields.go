@@ -15,7 +15,8 @@ import (
 //     absence widens a request, so that an unset variable in a script can't do so.
 //   - output: only responses have the field. Requests may repeat it, so that a client can send back what it has read.
 //   - size: a request may give the field as a number of bytes, or as a text such as "500GiB".
-//   - secret: the field is a secret, which CleanSecrets trims and checks.
+//   - secret: the field is a secret, which CleanRequest trims and checks.
+//   - keys: the field holds certificates or public keys, which CleanRequest puts into their standard form.
 type Field struct {
 	// Name is the field's name in JSON.
 	Name string
@@ -31,8 +32,8 @@ type Field struct {
 	// Quoted is true for a number or a boolean that is encoded as a string, as in a query.
 	Quoted bool
 
-	// Required, NonEmpty, Output, Size and Secret reflect the options of the tag `api`.
-	Required, NonEmpty, Output, Size, Secret bool
+	// Required, NonEmpty, Output, Size, Secret and Keys reflect the options of the tag `api`.
+	Required, NonEmpty, Output, Size, Secret, Keys bool
 }
 
 // FieldsOf returns the JSON fields of a struct type in the order of their declaration, including those of embedded
@@ -68,6 +69,7 @@ func FieldsOf(t reflect.Type) []Field {
 			Output:   slices.Contains(options, "output"),
 			Size:     slices.Contains(options, "size"),
 			Secret:   slices.Contains(options, "secret"),
+			Keys:     slices.Contains(options, "keys"),
 		})
 	}
 

@@ -34,7 +34,7 @@ type LDAP struct {
 	// Insecure disables StartTLS for `ldap://` URLs, so that passwords are sent unencrypted.
 	Insecure bool `json:"insecure,omitempty"`
 	// CA holds PEM certificates to trust instead of the system's CAs.
-	CA string `json:"ca,omitempty"`
+	CA string `json:"ca,omitempty" api:"keys"`
 	// BindDN is the DN of the account that searches the directory. If it is empty, searches are anonymous.
 	BindDN string `json:"bind_dn,omitempty"`
 	// BindPassword is the password for `bind_dn`. Responses never include it.
@@ -74,7 +74,7 @@ type OIDC struct {
 	// Insecure allows an issuer that uses plain HTTP.
 	Insecure bool `json:"insecure_http,omitempty"`
 	// CA holds PEM certificates to trust instead of the system's CAs.
-	CA string `json:"ca,omitempty"`
+	CA string `json:"ca,omitempty" api:"keys"`
 	// ClientID is Pier's OAuth client ID at the provider.
 	ClientID string `json:"client_id"`
 	// ClientSecret is Pier's OAuth client secret. Responses never include it.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"pier/internal/cafile"
 	"pier/internal/model"
 	"pier/internal/units"
 )
@@ -92,6 +93,8 @@ func (u Upstream) WithSettings(typedName string, changes map[string]string, pass
 			return u, &model.SettingError{Setting: name, Err: err}
 		}
 	}
+
+	changed.CA = strings.TrimSpace(cafile.Standardize(changed.CA))
 
 	// Forms and files repeat the stored value, which isn't a choice.
 	changed.KeepsFresh = u.KeepsFresh || changed.Fresh != u.Fresh

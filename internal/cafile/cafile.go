@@ -1,6 +1,6 @@
-// Package cafile reads certificates and keys in PEM format. The standard library silently skips the blocks that it can't
-// read, which shows up much later as a certificate from an unknown authority. Start with Blocks, on which all other
-// functions build.
+// Package cafile reads certificates and keys in PEM format. The standard library silently skips the blocks that it
+// can't read, which shows up much later as a certificate from an unknown authority. Start with Blocks, on which all
+// other functions build.
 package cafile
 
 import (
@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -86,8 +87,9 @@ func SystemRootsWith(text string) *x509.CertPool {
 	return roots
 }
 
-// Check validates a CA that is about to be stored, and accepts the empty text, which stands for none. Besides the errors
-// of Certificates, it refuses certificates that would be ignored, and private keys, because CAs are shown to users.
+// Check validates a CA that is about to be stored, and accepts the empty text, which stands for none. Besides the
+// errors of Certificates, it refuses certificates that would be ignored, and private keys, because CAs are shown to
+// users.
 func Check(text string) error {
 	if text == "" {
 		return nil
@@ -102,6 +104,20 @@ func Check(text string) error {
 		return blocks[i].Errorf("this is a private key; give only the certificates")
 	}
 	return err
+}
+
+// displacedMarker matches a BEGIN or an END that isn't at the beginning of its line.
+var displacedMarker = regexp.MustCompile(`.-----(BEGIN|END)`)
+
+// Standardize returns a CA in a form that other programs, and nodes of the previous version, can read too. It rewrites
+// only a valid CA with a block that is indented, is commented out, or follows a byte order mark.
+func Standardize(text string) string {
+	if !displacedMarker.MatchString(text) || Check(text) != nil {
+		return text
+	}
+
+	blocks, _ := Blocks(text)
+	return Format(onlyCertificates(blocks))
 }
 
 // wrappedCertificates maps the types of other blocks that hold certificates to the command that extracts them.

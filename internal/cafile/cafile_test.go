@@ -57,6 +57,20 @@ func TestEveryFormOfAChainHasAllItsCertificates(t *testing.T) {
 	}
 }
 
+func TestStandardizedCAIsReadByTheStandardLibrary(t *testing.T) {
+	ca := testca.NewCA("ca", time.Hour).PEM()
+
+	for _, text := range []string{"\ufeff" + ca, strings.ReplaceAll("\n"+ca, "\n", "\n  "), "# -----BEGIN\n" + ca} {
+		if got := cafile.Standardize(text); got != ca {
+			t.Errorf("Standardize(%q) = %q, want the clean certificate", text, got)
+		}
+	}
+
+	if text := "A comment\n" + formOf("crlf", ca); cafile.Standardize(text) != text {
+		t.Errorf("Standardize has changed %q, which every program reads", text)
+	}
+}
+
 func TestNoCertificateIsSkippedInSilence(t *testing.T) {
 	ca := testca.NewCA("ca", time.Hour)
 	good := ca.PEM()

@@ -110,8 +110,8 @@ func ClientsFromFile(path string, logger *slog.Logger) (*ClientCertVerifier, err
 // Fingerprints returns the SHA-256 fingerprints of the CAs in use. The caller must not modify the result.
 func (c *ClientCertVerifier) Fingerprints() []string { return c.Current().fingerprints }
 
-// parseBundle parses the blocks of a file of CA certificates. It rejects the whole file if any block is invalid, because
-// accepting a part would silently lock some clients out.
+// parseBundle parses the blocks of a file of CA certificates. It rejects the whole file if any block is invalid,
+// because accepting a part would silently lock some clients out.
 func parseBundle(blocks []cafile.Block) (*caBundle, error) {
 	bundle := &caBundle{pool: x509.NewCertPool(), seen: cache.New[[sha256.Size]byte, certLogin](maxCached)}
 

@@ -16,6 +16,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"pier/api/client"
+	"pier/internal/cafile"
 	"pier/internal/display"
 	"pier/internal/textfile"
 	"pier/internal/units"
@@ -145,6 +146,11 @@ func decodeScalar(n *yaml.Node, v reflect.Value, key string) error {
 			return wrongType(n, key, "a string")
 		}
 		v.SetString(n.Value)
+
+		// The nodes store a CA in this form, so any other would differ at every run.
+		if key == "ca" {
+			v.SetString(cafile.Standardize(n.Value))
+		}
 
 	case reflect.Bool:
 		if n.ShortTag() != "!!bool" || n.Decode(v.Addr().Interface()) != nil {

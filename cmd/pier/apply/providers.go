@@ -6,6 +6,7 @@ import (
 
 	"pier/api/access/sso"
 	"pier/api/client"
+	"pier/internal/cafile"
 )
 
 // provider is an entry in the providers section of a file.
@@ -54,6 +55,10 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 
 	if !p.needsSecrets(c, entry.SecretFile) {
 		return nil
+	}
+
+	if err := cafile.Check(sso.Provider{Provider: entry.Provider}.CA()); err != nil {
+		return err
 	}
 
 	effect, err := client.PlanProvider.Do(ctx, p.client, entry.Provider.Shown())

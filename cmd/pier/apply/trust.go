@@ -7,6 +7,7 @@ import (
 	"pier/api/access/auth"
 	"pier/api/access/sso"
 	"pier/api/client"
+	"pier/internal/cafile"
 )
 
 // trust plans the changes to trust rules.
@@ -51,7 +52,7 @@ func (p *planner) trust() changes {
 
 			c.needsAccessControl = true
 			p.queue(c, client.AddTrustRule, client.TrustRequest{Rule: r, Replace: old != nil})
-			return errors.Join(p.checkHost(r.Issuer), checkStorable(c, r))
+			return errors.Join(p.checkHost(r.Issuer), cafile.Check(r.CA), checkStorable(c, r))
 		},
 		remove: func(c *Change, r client.TrustRule) error {
 			if p.isCallersRobot(r.Robot) {

@@ -103,6 +103,9 @@ func TestPasswordThatNobodyCouldTypeIsRefused(t *testing.T) {
 			f.Seen(submit(f, f.Nodes[0], "/-/account/password", root, fields...), 400, "begin or end with a space")
 		}
 
+		latin1 := []byte(`{"name": "ann", "password": "p` + "\xe4" + `ssword-123"}`)
+		f.Want(f.Do("POST", client.Prefix+client.AddUser.Path, latin1, f.As("root")), 400, "INVALID")
+
 		truncated := "$2y$05$" + strings.Repeat("a", 52)
 		f.Want(f.Admin(client.AddUser.Path, client.UserRequest{Name: "ann", Hash: truncated}), 400, "INVALID")
 		f.Want(f.Admin(client.AddUser.Path, client.UserRequest{Name: "ann", Hash: truncated + "a\r\n"}), 200, "")
@@ -137,6 +140,11 @@ func TestPastedDocumentsAreReadInFull(t *testing.T) {
 		for i, form := range pastedForms(ca.PEM()) {
 			rule.Name, rule.CA, rule.Keys = form.Name, string(form.Data), string(pastedForms(string(keySet))[i].Data)
 			f.Want(f.Admin(client.AddTrustRule.Path, client.TrustRequest{Rule: rule}), 200, "")
+
+			// A node of the previous version would refuse the logins of such a rule.
+			if stored, _, _ := n.State.Document(fsm.KindTrust, rule.Name); bytes.ContainsRune(stored.Body, '\ufeff') {
+				t.Errorf("the rule %s is stored with a byte order mark", rule.Name)
+			}
 
 			fields := []string{"name=" + form.Name, "url=https://a.test", "registry=a.test", "ca=" + rule.CA}
 			f.Seen(submit(f, n, "/-/webhook/add", root, fields...), 200)
