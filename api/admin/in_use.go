@@ -110,33 +110,34 @@ func (u inUse) newReport(s *httpguard.Session, requested string) (images.InUseRe
 	return report, images.CheckListName(report.Name)
 }
 
-// parseReport converts a request to a report, and names its list in the audit log.
-func (u inUse) parseReport(s *httpguard.Session, in client.InUseRequest) (images.InUseReport, error) {
+// parseReport converts a request to a report, and names its list in the audit log. It also returns the entries of the
+// field images that belong to another registry.
+func (u inUse) parseReport(s *httpguard.Session, in client.InUseRequest) (images.InUseReport, []string, error) {
 	report, err := u.newReport(s, in.Name)
 	if err != nil {
-		return images.InUseReport{}, err
+		return images.InUseReport{}, nil, err
 	}
 	s.Request.Object.Target = report.Name
 
-	own, err := u.parseImages(s, in.Images)
+	own, foreign, err := u.parseImages(s, in.Images)
 	if err != nil {
-		return images.InUseReport{}, err
+		return images.InUseReport{}, nil, err
 	}
 
 	external, err := u.parseExternal(s, in.External)
 	if err != nil {
-		return images.InUseReport{}, err
+		return images.InUseReport{}, nil, err
 	}
 
 	report.Images = slices.Concat(own, external)
-	if len(report.Images) > images.MaxInUse {
-		return images.InUseReport{}, images.ErrListTooLarge
+	if len(report.Images)+len(foreign) > images.MaxInUse {
+		return images.InUseReport{}, nil, images.ErrListTooLarge
 	}
-	return report, nil
+	return report, foreign, nil
 }
 
 func (u inUse) set(ctx context.Context, s *httpguard.Session, in client.InUseRequest) (client.InUseList, error) {
-	report, err := u.parseReport(s, in)
+	report, foreign, err := u.parseReport(s, in)
 	if err != nil {
 		return client.InUseList{}, err
 	}
@@ -145,12 +146,12 @@ func (u inUse) set(ctx context.Context, s *httpguard.Session, in client.InUseReq
 	if err != nil {
 		return client.InUseList{}, err
 	}
-	return u.describeReported(list, skipped), nil
+	return u.describeReported(list, skipped, foreign), nil
 }
 
 // test is the dry run of set.
 func (u inUse) test(_ context.Context, s *httpguard.Session, in client.InUseRequest) (client.InUseList, error) {
-	report, err := u.parseReport(s, in)
+	report, foreign, err := u.parseReport(s, in)
 	if err != nil {
 		return client.InUseList{}, err
 	}
@@ -160,29 +161,31 @@ func (u inUse) test(_ context.Context, s *httpguard.Session, in client.InUseRequ
 		return client.InUseList{}, err
 	}
 
-	response := u.describeReported(plan.List, plan.Skipped)
+	response := u.describeReported(plan.List, plan.Skipped, foreign)
 	response.Released = convertAll(plan.Released(), images.Reference.String)
 	return response, nil
 }
 
-func (u inUse) describeReported(list images.InUseList, skipped []images.Reference) client.InUseList {
+func (u inUse) describeReported(list images.InUseList, skipped []images.Reference, foreign []string) client.InUseList {
 	described := u.describe(list)
-	described.Missing = append(described.Missing, convertAll(skipped, images.Reference.String)...)
+	described.Missing = slices.Concat(described.Missing, convertAll(skipped, images.Reference.String), foreign)
 	return described
 }
 
-// parseImages parses the request's field images. Its references may begin with a host.
-func (u inUse) parseImages(s *httpguard.Session, entries []string) ([]images.Reference, error) {
+// parseImages parses the request's field images. Its references may begin with a host. foreign has the entries that
+// stand for nothing in this registry.
+func (u inUse) parseImages(
+	s *httpguard.Session, entries []string,
+) (refs []images.Reference, foreign []string, err error) {
 	isOwnHost, err := ownHosts(u.state, u.access)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
-	var refs []images.Reference
 	for i, text := range entries {
 		name, err := parseInUse(text)
 		if err != nil {
-			return nil, refuseEntry("images", i, text, "REPOSITORY:TAG or REPOSITORY@DIGEST")
+			return nil, nil, refuseEntry("images", i, text, "REPOSITORY:TAG or REPOSITORY@DIGEST")
 		}
 
 		// A stored repository can begin with this registry's name, if that was once the name of an upstream.
@@ -193,9 +196,13 @@ func (u inUse) parseImages(s *httpguard.Session, entries []string) ([]images.Ref
 		if local == nil {
 			local = u.translate(s, name)
 		}
+
+		if len(local) == 0 {
+			foreign = append(foreign, text)
+		}
 		refs = append(refs, local...)
 	}
-	return refs, nil
+	return refs, foreign, nil
 }
 
 // localReferences returns what a name stands for in this registry, or nil if it can't be the name of a local image.

@@ -183,7 +183,8 @@ func TestInUseCallsAcceptFullReferences(t *testing.T) {
 		}}
 		got := apitest.Decode[client.InUseList](f, f.Want(f.Admin(client.SetInUse.Path, request), 200, ""))
 
-		if want := []string{"a:1", "docker.io/b:1", "docker.io/c:1", "a@" + d}; !slices.Equal(got.Missing, want) {
+		want := []string{"a:1", "docker.io/b:1", "docker.io/c:1", "a@" + d, "[2001:db8::1]:5000/other:1"}
+		if !slices.Equal(got.Missing, want) {
 			t.Errorf("the list has the entries %v, want %v", got.Missing, want)
 		}
 	})
