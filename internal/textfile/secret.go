@@ -18,7 +18,7 @@ var ErrEmpty = errors.New("the secret is empty; put it on the first line")
 
 var (
 	errNotText = errors.New("this isn't UTF-8 text; save the file with the encoding UTF-8")
-	errControl = errors.New("the secret contains a control character or a byte order mark; remove it")
+	errControl = errors.New("the secret contains an invisible or damaged character; type it again, and save it as UTF-8")
 )
 
 // Secret returns the password, token or secret URL on the first line of r, as Trim leaves it. It doesn't wait for more
@@ -77,6 +77,10 @@ func CleanSecret(text string) (string, error) {
 	return secret, nil
 }
 
+// strayCharacters are never typed on purpose: the byte order mark, the zero-width space and the word joiner, which come
+// along with copied text, and the replacement character, which stands for damaged text.
+const strayCharacters = "\ufeff\u200b\u2060\ufffd"
+
 func isInvisible(r rune) bool {
-	return r == byteOrderMark || (unicode.IsControl(r) && r != '\t' && r != '\n')
+	return strings.ContainsRune(strayCharacters, r) || (unicode.IsControl(r) && r != '\t' && r != '\n')
 }

@@ -102,10 +102,12 @@ func TestUnusableSecretsAreRefusedWithoutBeingQuoted(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                   "line 1: the secret is empty",
 		" \nhunter2":                         "line 1: the secret is empty",
+		"hunter2\u200b":                      "line 1: the secret contains an invisible",
+		"\xff\xfea\x00\n":                    "line 1: the secret contains an invisible or damaged",
 		"hunter2\xe9":                        "line 1: this isn't UTF-8",
 		"h\x00u\x00":                         "line 1: this isn't UTF-8",
-		"hunter2\rsecond":                    "line 1: the secret contains a control character",
-		"\x1b[200~hunter2":                   "line 1: the secret contains a control character",
+		"hunter2\rsecond":                    "line 1: the secret contains an invisible",
+		"\x1b[200~hunter2":                   "line 1: the secret contains an invisible",
 		strings.Repeat("hunter2", MaxSecret): "too large",
 	} {
 		_, err := Secret("file", strings.NewReader(text))

@@ -3,6 +3,7 @@
 package yamldoc
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -27,8 +28,10 @@ func Parse(file textfile.File) (*yaml.Node, error) {
 		return nil, err
 	}
 
+	// The library refuses a tab even on a blank line.
+	decoder := yaml.NewDecoder(strings.NewReader(strings.TrimRight(file.Text, " \t\n") + "\n"))
+
 	var root *yaml.Node
-	decoder := yaml.NewDecoder(strings.NewReader(file.Text))
 	for {
 		var document yaml.Node
 		err := decoder.Decode(&document)
@@ -62,6 +65,8 @@ func checkPlain(file textfile.File, n *yaml.Node) error {
 	switch {
 	case n.Kind == yaml.AliasNode:
 		return file.Errorf(n.Line, adviceForAliases)
+	case n.Anchor != "":
+		return file.Errorf(n.Line, "anchors and aliases aren't supported; put quotes around a value that begins with &")
 	case hasCustomTag:
 		return file.Errorf(n.Line, "tags aren't supported; put quotes around a value that begins with !")
 	case n.Style == 0 && strings.HasPrefix(n.Value, "\ufeff"):
@@ -101,6 +106,7 @@ func explain(file textfile.File, err error) error {
 	}
 	if remedy, ok := advice[problem]; ok {
 		problem += "; " + remedy
+		line = cmp.Or(line, "line 1: ") // The library leaves that number out.
 	}
 
 	if line == "" {

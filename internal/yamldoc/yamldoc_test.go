@@ -17,7 +17,7 @@ func TestEveryFormHasTheSameDocument(t *testing.T) {
 	const clean = "name: 設計\ntext: |\n  first\n  second\nlast: 1\n"
 	want := map[string]string{"name": "設計", "text": "first\nsecond\n", "last": "1"}
 
-	for _, text := range []string{clean, "---\n" + clean + "---\n", "---\n---\n" + clean + "...\n---\n# The end\n"} {
+	for _, text := range []string{clean + "\t\n", "---\n" + clean + "---\n", "---\n---\n" + clean + "...\n---\n# The end\n"} {
 		for _, form := range saved.Forms(text) {
 			file, _ := textfile.ReadFrom("a.yaml", bytes.NewReader(form.Data), MaxSize)
 			root, err := Parse(file)
@@ -38,7 +38,8 @@ var mistakes = map[string]string{
 	"a: 1\npattern: **":         "a.yaml, line 2: did not find expected alphabetic or numeric character; put quotes",
 	"a: 1\ncors-origins: *\n":   "put quotes around a value that begins with *",
 	"# *hush\na: 1\nb: [*hush]": "a.yaml, line 3: aliases aren't supported",
-	"a: &hush 1\nb: *hush":      "a.yaml, line 2: aliases aren't supported",
+	"a: &hush 1\nb: *hush":      "a.yaml, line 1: anchors and aliases aren't supported",
+	"a: *":                      "a.yaml, line 1: did not find",
 	"a: 1\nb: !hush text":       "a.yaml, line 2: tags aren't supported",
 	"a:\n\tb: hush":             "a.yaml, line 2: found character that cannot start any token; indent with spaces",
 	"a: hush: b":                "put quotes around a value that contains a colon",
