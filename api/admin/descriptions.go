@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"strings"
 
 	"pier/api/access/httpguard"
 	"pier/api/client"
@@ -15,6 +16,7 @@ func (rs Repositories) getReadme(_ context.Context, in client.RepositoryName) (c
 	}
 
 	readme, err := rs.state.Readme(info.Name)
+	readme = strings.TrimPrefix(readme, "\ufeff") // An earlier version may have stored a byte order mark.
 	return client.RepositoryTexts{Description: info.Description, Readme: readme}, err
 }
 

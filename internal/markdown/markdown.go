@@ -28,6 +28,7 @@ var externalURL = regexp.MustCompile(`^(https?://|mailto:)`)
 // Render returns "" if the source is too complex to render cheaply. The caller should then show it as plain text.
 // Render is safe for concurrent use.
 func Render(source string) template.HTML {
+	source = strings.TrimPrefix(source, "\ufeff") // A byte order mark would turn a first heading into a paragraph.
 	if len(source) > maxSource || strings.Count(source, `\|`) > maxEscapedPipes {
 		return ""
 	}
