@@ -99,6 +99,7 @@ func TestIgnoredInputIsRefused(t *testing.T) {
 		"cluster ok-to-stop a --timeout=-1s":                                  "--timeout",
 		"upstream add a.io --offline --url b.io":                              "leave out --url",
 		"import https://a.io --full-names":                                    "only to files",
+		"repo set app --description caf\xe9":                                  "UTF-8",
 		"backup create ~/saved":                                               "replaced ~",
 		"dev --data-dir=~/pier":                                               "replaced ~",
 		"backup create - --keep 7d":                                           "--keep needs a directory",

@@ -96,7 +96,7 @@ func saveInForm(dir string, generated map[string]string, form int) error {
 // addresses, and the scripts' variables.
 func generateInputs(t *testing.T) (files map[string]string, variables []string) {
 	root := testca.NewCA("root", time.Hour)
-	issuer := root.Sign(&x509.Certificate{IsCA: true, BasicConstraintsValid: true, Subject: pkix.Name{CommonName: "issuer"}})
+	issuer := root.Sign(&x509.Certificate{IsCA: true, BasicConstraintsValid: true, Subject: pkix.Name{CommonName: "ca"}})
 	leaf := issuer.Sign(&x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	alice := root.Sign(&x509.Certificate{Subject: pkix.Name{CommonName: "alice"}})
 
@@ -134,7 +134,8 @@ func generateInputs(t *testing.T) (files map[string]string, variables []string) 
 // applyFile names every kind of file that `pier apply` reads. Its arguments are the server's address and its CA.
 const applyFile = `robots: [{name: applied, secret_file: robot-secret}]
 webhooks:
-- {name: applied, url_file: url, secret_file: password, header_file: headers, format: harbor, registry: a.lan, ca: %[2]q}
+- {name: applied, url_file: url, secret_file: password, header_file: headers,
+   format: harbor, registry: a.lan, ca: %[2]q}
 upstreams:
 - {name: applied.lan, password_file: json-key, settings: {url: "https://%[1]s", user: me, allow: "**", ca: %[2]q}}
 policies: [{pattern: team/**, keep_last: 010}]

@@ -58,7 +58,10 @@ func ParsePeriod(text string, location *time.Location) (Period, error) {
 	if match == nil {
 		return Period{}, ErrTime
 	}
-	date, clock, zone := match[1], match[2], match[3]
+
+	date := match[1]
+	clock := match[2]
+	zone := match[3]
 
 	layout, length := clockLayout(clock)
 	wall, err := time.Parse(time.DateOnly+"T"+layout, date+"T"+clock)

@@ -4,6 +4,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -63,8 +64,12 @@ func checkFlagValue(flag *pflag.Flag, value string, given map[string]string) err
 		return UsageError("--%s is empty; leave the flag out, or %s", flag.Name, checkVariables)
 	}
 
-	if beginsAtHome(value) && !slices.Contains(freeTextFlags, flag.Name) {
-		return UsageError("--%s: %s", flag.Name, expandHome)
+	isFreeText := slices.Contains(freeTextFlags, flag.Name)
+	if isFreeText && !utf8.ValidString(value) {
+		return UsageError("--%s isn't UTF-8 text; check the encoding of your terminal or script", flag.Name)
+	}
+	if err := CheckPath(value); err != nil && !isFreeText {
+		return err
 	}
 
 	earlier, isRepeated := given[flag.Name]
@@ -78,10 +83,13 @@ func checkFlagValue(flag *pflag.Flag, value string, given map[string]string) err
 // freeTextFlags names the flags whose values are prose, or commands for a shell.
 var freeTextFlags = []string{"description", "reason", "exec"}
 
-const expandHome = "your shell hasn't replaced ~ with your home directory; write $HOME or the full path"
-
-// beginsAtHome reports whether a value is a path with which a command would create a directory named ~.
-func beginsAtHome(value string) bool { return value == "~" || strings.HasPrefix(value, "~/") }
+// CheckPath returns a usage error for a path with which a command would create a directory named ~.
+func CheckPath(path string) error {
+	if path == "~" || strings.HasPrefix(path, "~/") {
+		return UsageError("%q: your shell hasn't replaced ~ with your home directory; write $HOME or the full path", path)
+	}
+	return nil
+}
 
 // isEmpty reports whether a value has nothing but the separators of a list.
 func isEmpty(value string) bool {
@@ -104,8 +112,8 @@ func checkArguments(cmd *cobra.Command, args []string) error {
 		case kind == "TEXT": // An empty search text matches everything, as the help says.
 		case isEmpty(arg):
 			return UsageError("argument %d is empty; %s", i+1, checkVariables)
-		case beginsAtHome(arg):
-			return UsageError("argument %d: %s", i+1, expandHome)
+		case CheckPath(arg) != nil:
+			return CheckPath(arg)
 		case namesRepository(kind) && hasEmptyReference(arg):
 			return UsageError("%q has an empty tag or digest; %s", arg, checkVariables)
 		}

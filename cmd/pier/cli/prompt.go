@@ -27,10 +27,15 @@ func (p *PasswordFlags) Add(cmd *cobra.Command) {
 // Read returns the password. Without a terminal, --password-stdin is required, so that other input isn't mistaken for a
 // password.
 func (p *PasswordFlags) Read(cmd *cobra.Command) (string, error) {
-	if p.FromStdin {
-		return ReadSecret(cmd, "-")
+	if !p.FromStdin {
+		return AskPassword(cmd, "Password: ")
 	}
-	return AskPassword(cmd, "Password: ")
+
+	password, err := ReadSecret(cmd, "-")
+	if errors.Is(err, textfile.ErrEmpty) {
+		return "", UsageError("the password is empty; %s", checkVariables)
+	}
+	return password, err
 }
 
 // ReadNew reads a new password. It is like read, but prompts twice at a terminal to catch typing mistakes.

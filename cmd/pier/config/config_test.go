@@ -250,7 +250,8 @@ func TestServiceDataDirComesFromFileUnlessVariablesAreSet(t *testing.T) {
 
 // The settings of a file keep their values when `pier init` writes them again.
 func FuzzFile(f *testing.F) {
-	for _, form := range saved.Forms("---\nname: 設計\ndata_dir: /srv/new dir\nhostnames: [a.lan, b.lan]\nreplicas: 010\n---") {
+	const text = "---\nname: 設計\ndata_dir: /srv/new dir\nhostnames: [a.lan, b.lan]\nreplicas: 010\n---"
+	for _, form := range saved.Forms(text) {
 		f.Add(form.Data)
 	}
 

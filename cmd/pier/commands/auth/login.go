@@ -227,7 +227,7 @@ func (l *loginFlags) usePassword(cmd *cobra.Command, api *client.Client) (string
 
 	// The node would take the request for an anonymous one, and accept it.
 	if password == "" {
-		return "", client.Login{}, cli.UsageError("the password is empty; check that your shell variables are set")
+		return "", client.Login{}, cli.UsageError("the password is empty")
 	}
 
 	login, err := api.LogIn(cmd.Context(), user, password)

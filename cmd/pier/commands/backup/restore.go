@@ -88,6 +88,11 @@ func (o *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	// The directories may come from the environment, which cli.CheckFlags doesn't see.
+	if err := cmp.Or(cli.CheckPath(o.DataDir), cli.CheckPath(o.blobDir)); err != nil {
+		return err
+	}
+
 	o.keys.SnapshotKeys, o.keys.OldSnapshotKeys = snapshotKeys(o.DataDir)
 	from, err := openBackups(args[0], o.keys)
 	if err != nil {
