@@ -17,7 +17,8 @@ func TestEveryFormHasTheSameDocument(t *testing.T) {
 	const clean = "name: 設計\ntext: |\n  first\n  second\nlast: 1\n"
 	want := map[string]string{"name": "設計", "text": "first\nsecond\n", "last": "1"}
 
-	for _, text := range []string{clean + "\t\n", "---\n" + clean + "---\n", "---\n---\n" + clean + "...\n---\n# The end\n"} {
+	texts := []string{clean + "\t\n", "---\n" + clean + "---\n", "---\n---\n" + clean + "...\n---\n# The end\n"}
+	for _, text := range texts {
 		for _, form := range saved.Forms(text) {
 			file, _ := textfile.ReadFrom("a.yaml", bytes.NewReader(form.Data), MaxSize)
 			root, err := Parse(file)

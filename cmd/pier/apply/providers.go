@@ -89,9 +89,9 @@ func (p *planner) putProvider(ctx context.Context, c *Change, old *provider, ent
 
 	switch {
 	case settings.LDAP != nil:
-		settings.LDAP.BindPassword, err = entry.SecretFile.line(p.locateSecret)
+		settings.LDAP.BindPassword, err = entry.SecretFile.optionalLine(p.locateSecret)
 	case settings.OIDC != nil:
-		settings.OIDC.ClientSecret, err = entry.SecretFile.line(p.locateSecret)
+		settings.OIDC.ClientSecret, err = entry.SecretFile.optionalLine(p.locateSecret)
 	}
 	if err != nil {
 		return err

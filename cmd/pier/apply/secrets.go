@@ -52,6 +52,15 @@ func (s SecretFile) line(locate locator) (string, error) {
 	return s.read(locate, textfile.ReadSecret)
 }
 
+// optionalLine is like line, but returns "" for a file that has nothing but white space. An export can't tell
+// whether a provider has a secret, so it may name a file that has to stay empty.
+func (s SecretFile) optionalLine(locate locator) (string, error) {
+	if _, err := s.registryPassword(locate); errors.Is(err, textfile.ErrEmpty) {
+		return "", nil
+	}
+	return s.line(locate)
+}
+
 // registryPassword returns all lines of the file as one secret.
 func (s SecretFile) registryPassword(locate locator) (string, error) {
 	return s.read(locate, func(path string) (string, error) {
