@@ -255,6 +255,9 @@ func (r *Report) finish() error {
 	})
 
 	r.Packages = slices.Compact(r.Packages)
+	if len(r.Packages) == 0 {
+		r.Packages = nil // This frees the packages without a name.
+	}
 
 	for i, f := range r.Findings {
 		r.Findings[i].separateCVEs()
