@@ -103,7 +103,7 @@ func (f *Finding) separateCVEs() {
 	cves := aliasesOf("", slices.DeleteFunc(f.Names(), func(id string) bool { return !isCVE(id) })...)
 	if len(cves) > 1 {
 		f.CVEs = cves
-		f.Aliases = slices.DeleteFunc(slices.Clone(f.Aliases), isCVE)
+		f.Aliases = aliasesOf("", slices.DeleteFunc(slices.Clone(f.Aliases), isCVE)...)
 	}
 }
 
