@@ -34,8 +34,11 @@ func FromFiles(certFile, keyFile string, now func() time.Time, logger *slog.Logg
 	load := func() (*tls.Certificate, error) {
 		chain, chainErr := cafile.ReadFile(certFile)
 		key, keyErr := cafile.ReadFile(keyFile)
+		if keyFile == certFile {
+			keyErr = nil // It would repeat chainErr.
+		}
 		if err := errors.Join(chainErr, keyErr); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("read the certificate and its key: %w", err)
 		}
 
 		text := cafile.Format(chain) + cafile.Format(key)
